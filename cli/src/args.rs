@@ -18,6 +18,7 @@ mod offline;
 mod output;
 mod pattern;
 mod rollout;
+mod rules;
 mod standalone;
 mod status;
 mod why;
@@ -44,6 +45,7 @@ pub use offline::{
 pub use output::Output;
 pub use pattern::{Pattern, PatternOutput};
 pub use rollout::{History, Rollout, RolloutStatus};
+pub use rules::Rules;
 pub use standalone::Standalone;
 pub use status::{Counters, Get, Rates, Replicas, Status};
 pub use why::{PolicyName, Why};
@@ -51,6 +53,7 @@ pub use why::{PolicyName, Why};
 const HELP: &str = "Examples:
   kubectl sluice check
   kubectl sluice status --watch
+  kubectl sluice rules edge-1
   kubectl sluice block 192.0.2.7 --for 1h
   kubectl sluice why 192.0.2.7
   kubectl sluice why edge-1 edge
@@ -80,8 +83,10 @@ pub struct Cli {
 pub enum Command {
     /// Check a cluster before or after the installation, and show how to fix each problem
     Check(Check),
-    /// List policies with their mode, rules, programmed nodes, drops and readiness
+    /// Show what is wrong, and list policies with their nodes, drops and readiness
     Status(Status),
+    /// Print a node's rules in their order, with comments and counters
+    Rules(Rules),
     /// Explain why an address is blocked, or why a policy is or is not enforced on a node
     Why(Why),
     /// Drop all packets from some addresses, for a time or for good

@@ -34,6 +34,7 @@ mod recover;
 mod replicas;
 mod revoke;
 mod rollout;
+mod rules;
 mod simulate;
 #[cfg(feature = "full")]
 mod standalone;
@@ -108,6 +109,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         match cli.command {
             Command::Status(args) => status::run(&cli.connection, &args).await,
             Command::Why(args) => why::run(&cli.connection, &args).await,
+            Command::Rules(args) => rules::run(&cli.connection, &args).await,
             Command::Block(args) => block::block(&cli.connection, &args).await,
             Command::Unblock(args) => block::unblock(&cli.connection, &args).await,
             Command::Blocked(args) => block::list(&cli.connection, &args).await,

@@ -127,7 +127,7 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
     if objects.is_empty() {
         return Ok(print_line("No mitigations.")?);
     }
-    let mut heads = ["MITIGATION", "TARGET", "VECTOR", "PHASE", "NODES"].map(Head::Text).to_vec();
+    let mut heads = ["MITIGATION", "TARGET", "PORTS", "VECTOR", "PHASE", "NODES"].map(Head::Text).to_vec();
     heads.extend([Head::Number("PEAK PPS"), Head::Number("DROPPED"), Head::Text("AGE")]);
     if wide {
         heads.extend([
@@ -144,6 +144,7 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
         let mut cells = vec![
             Cell::new(object.metadata.name.as_deref().unwrap_or_default()),
             Cell::new(&status.target),
+            Cell::new(status.ports.as_deref().unwrap_or("-")),
             Cell::new(&status.vector),
             phase_cell(&status),
             Cell::new(describe_nodes(&status)),

@@ -12,9 +12,7 @@ pub async fn run(connection: &Connection, args: &Revoke) -> anyhow::Result<ExitC
     let node = &args.node;
     let request = RevokeRequest { node: node.clone(), force: args.force };
     let revoked = answer(connect(connection).await?.revoke(request).await)?;
-    print_line(format_args!(
-        "{node}: all of its certificates are revoked; it keeps enforcing its last plan"
-    ))?;
+    print_line(format_args!("{node}: all of its certificates are revoked; it gets no more updates"))?;
     if revoked.joins_by_token {
         print_line(format_args!(
             "if it was unreachable, statuses and rollouts no longer wait for it; to let it rejoin: kubectl sluice \

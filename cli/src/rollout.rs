@@ -2,13 +2,14 @@
 
 mod annotate;
 mod history;
-mod state;
+pub mod state;
 mod wait;
 
 use std::process::ExitCode;
 
 use comfy_table::Cell;
 use serde_json::{Value, json};
+use sluice_crds::RolloutPhase;
 use sluice_crds::printable;
 use sluice_index::rollout::RolloutCommand;
 use sluice_proto::v1::{ListRequest, PolicyStatus, RolloutStatus};
@@ -68,7 +69,7 @@ fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
         rows.add_row([
             Cell::new(printable(&filter.name)),
             Cell::new(generation(filter, rollout)),
-            toned(&rollout.phase, tone(&rollout.phase)),
+            toned(&rollout.phase, tone(state::phase_of(rollout))),
             Cell::new(&rollout.wave),
             Cell::new(format!("{}/{}", rollout.updated, rollout.total)),
         ]);
@@ -86,10 +87,10 @@ fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tone(phase: &str) -> Tone {
+fn tone(phase: RolloutPhase) -> Tone {
     match phase {
-        "Done" => Tone::Good,
-        "RolledBack" => Tone::Bad,
+        RolloutPhase::Done => Tone::Good,
+        RolloutPhase::RolledBack => Tone::Bad,
         _ => Tone::Doubtful,
     }
 }

@@ -25,18 +25,20 @@ pub async fn run(connection: &Connection, args: &Why) -> anyhow::Result<ExitCode
     let why = answer(operator.why(request).await)?;
     match args.output {
         Output::Json | Output::Yaml => print_structured(&structured(&why), args.output)?,
-        Output::Table | Output::Wide => print(&why)?,
+        Output::Table | Output::Wide => print(&why, args.output)?,
     }
     Ok(if why.programmed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn print(why: &WhyResponse) -> anyhow::Result<()> {
+fn print(why: &WhyResponse, output: Output) -> anyhow::Result<()> {
     let (tone, state) = verdict(why);
     let style = style(Some(tone));
     print_line(format_args!("{} {style}{state}{style:#} on {}: {}", name(why), why.node, why.reason))?;
     print_line(format_args!("  {:<10}  {}", why.said_by, why.message))?;
     print_line(format_args!("  generation  {}", generation(why)))?;
-    if let Some(epoch) = why.epoch {
+    if let Some(epoch) = why.epoch
+        && output == Output::Wide
+    {
         print_line(format_args!("  confirmed   epoch {}, plan {}", Epoch::from(epoch), why.plan_hash))?;
     }
     if !why.interfaces.is_empty() {

@@ -19,11 +19,17 @@ spec:
     - jsonPath: .status.target
       name: Target
       type: string
+    - jsonPath: .status.ports
+      name: Ports
+      type: string
     - jsonPath: .status.vector
       name: Vector
       type: string
     - jsonPath: .status.phase
       name: Phase
+      type: string
+    - jsonPath: .status.attack.state
+      name: Attack
       type: string
     - jsonPath: .status.nodes.summary
       name: Nodes
@@ -80,9 +86,30 @@ spec:
               attack:
                 description: >-
                   The attack to which the flood belongs. It is absent if the traffic may be
-                  clients.
+                  clients, as it may above a capacity.
                 nullable: true
                 properties:
+                  advice:
+                    description: What you can do about the part that passes.
+                    maxLength: 8192
+                    nullable: true
+                    type: string
+                  arriving:
+                    description: The rate that has reached the nodes in the last three seconds.
+                    nullable: true
+                    properties:
+                      bitsPerSecond:
+                        description: Bits per second, from the Ethernet header on.
+                        minimum: 0.0
+                        type: integer
+                      packetsPerSecond:
+                        description: Packets per second, summed over all nodes.
+                        minimum: 0.0
+                        type: integer
+                    required:
+                    - bitsPerSecond
+                    - packetsPerSecond
+                    type: object
                   endedAt:
                     description: >-
                       When its last packets arrived (RFC 3339). It is removed if the flood returns
@@ -94,6 +121,27 @@ spec:
                     description: The same in all mitigations of the attack.
                     maxLength: 63
                     type: string
+                  kinds:
+                    description: The kinds of flood, such as syn-flood, separated by commas.
+                    maxLength: 1024
+                    nullable: true
+                    type: string
+                  passing:
+                    description: The part of that rate that nothing has dropped.
+                    nullable: true
+                    properties:
+                      bitsPerSecond:
+                        description: Bits per second, from the Ethernet header on.
+                        minimum: 0.0
+                        type: integer
+                      packetsPerSecond:
+                        description: Packets per second, summed over all nodes.
+                        minimum: 0.0
+                        type: integer
+                    required:
+                    - bitsPerSecond
+                    - packetsPerSecond
+                    type: object
                   peak:
                     description: The highest rate of all its vectors on all nodes together.
                     properties:
@@ -109,9 +157,36 @@ spec:
                     - bitsPerSecond
                     - packetsPerSecond
                     type: object
+                  ports:
+                    description: >-
+                      The attacked ports, such as TCP 443, separated by commas. Absent if no port
+                      stands out.
+                    maxLength: 1024
+                    nullable: true
+                    type: string
+                  service:
+                    description: The Service or load balancer at the target.
+                    maxLength: 1024
+                    nullable: true
+                    type: string
                   startedAt:
                     description: When its first packets arrived (RFC 3339).
                     maxLength: 64
+                    type: string
+                  state:
+                    description: >-
+                      Stopped, PartlyStopped, Passing or Over, by the measured rates. Absent during
+                      the first two seconds.
+                    enum:
+                    - Stopped
+                    - PartlyStopped
+                    - Passing
+                    - Over
+                    type: string
+                  summary:
+                    description: All of the above in one sentence.
+                    maxLength: 16384
+                    nullable: true
                     type: string
                   target:
                     description: The widest target of its mitigations.
@@ -194,6 +269,13 @@ spec:
                 - packets
                 - perSecond
                 type: object
+              droppedBy:
+                description: >-
+                  The filter's rule or the closed port that drops the flood, so that it needs no
+                  rules of its own.
+                maxLength: 1024
+                nullable: true
+                type: string
               endedAt:
                 description: When the mitigation ended (RFC 3339).
                 maxLength: 64
@@ -368,7 +450,7 @@ spec:
                 - packetsPerSecond
                 type: object
               phase:
-                description: "Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe. Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over. Announced: the nodes ask routers to drop it. Doubtful: the traffic may be real clients, so it passes."
+                description: "Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe. Unmitigated: no rule stops the flood; see the message. Rejected: someone rejected the rules. Expired: the flood is over. Announced: the nodes ask routers to drop it. Doubtful: the traffic may be real clients, so it passes."
                 enum:
                 - AwaitingApproval
                 - Enforced
@@ -378,6 +460,13 @@ spec:
                 - Expired
                 - Announced
                 - Doubtful
+                type: string
+              ports:
+                description: >-
+                  The attacked ports, such as TCP 443, separated by commas. Absent if no port
+                  stands out.
+                maxLength: 1024
+                nullable: true
                 type: string
               protection:
                 description: The name of the XdpProtection that detected the flood.
@@ -1052,6 +1141,11 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              service:
+                description: The Service or load balancer at the target, such as Service default/web.
+                maxLength: 1024
+                nullable: true
+                type: string
               sources:
                 description: The sources of the flood.
                 nullable: true

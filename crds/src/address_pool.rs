@@ -32,9 +32,10 @@ pub const MAX_SHARING_GROUPS: usize = 64;
     printcolumn(
         name = "Reason",
         type_ = "string",
-        json_path = ".status.conditions[?(@.type==\"Ready\")].reason",
-        priority = "1"
+        json_path = ".status.conditions[?(@.type==\"Ready\")].reason"
     ),
+    printcolumn(name = "Generation", type_ = "integer", json_path = ".metadata.generation"),
+    printcolumn(name = "Observed", type_ = "integer", json_path = ".status.observedGeneration"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 63")
         .message("the name is longer than 63 characters, the limit for counters and metrics: shorten it")

@@ -50,9 +50,10 @@ pub const MAX_SET_COLUMNS: usize = 16;
     printcolumn(
         name = "Reason",
         type_ = "string",
-        json_path = ".status.conditions[?(@.type==\"Ready\")].reason",
-        priority = "1"
+        json_path = ".status.conditions[?(@.type==\"Ready\")].reason"
     ),
+    printcolumn(name = "Generation", type_ = "integer", json_path = ".metadata.generation"),
+    printcolumn(name = "Observed", type_ = "integer", json_path = ".status.observedGeneration"),
     printcolumn(name = "Bytes", type_ = "integer", json_path = ".status.kernelBytes", priority = "1"),
     printcolumn(name = "Fetched", type_ = "date", json_path = ".status.lastFetch", priority = "1"),
     printcolumn(name = "Hash", type_ = "string", json_path = ".status.hash", priority = "1"),

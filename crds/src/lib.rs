@@ -45,6 +45,7 @@ mod pattern;
 mod payload;
 mod ports;
 mod printable;
+mod problem;
 mod protection;
 mod protocol;
 mod rate_limit;
@@ -102,7 +103,7 @@ pub use matching::{
     TcpFlagsMatch,
 };
 pub use mitigation::{
-    APPROVAL_ANNOTATION, AttackStatus, FieldShare, FloodSources, HeavySource, MitigationPhase,
+    APPROVAL_ANNOTATION, AttackState, AttackStatus, FieldShare, FloodSources, HeavySource, MitigationPhase,
     MitigationRule, NO_TCPDUMP_EXPRESSION, NodeReactions, SourceShare, TrafficRate, XdpMitigation,
     XdpMitigationSpec, XdpMitigationStatus,
 };
@@ -119,6 +120,7 @@ pub use pattern::{
 pub use payload::{HexBytes, MAX_PAYLOADS, PayloadLayer, PayloadMatch};
 pub use ports::{PORT_NAMES, PortRange};
 pub use printable::{abridged, printable};
+pub use problem::ProblemState;
 pub use protection::{
     Defences, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode, Targets, Threshold,
     XdpProtection, XdpProtectionSpec, XdpProtectionStatus,

@@ -2,8 +2,6 @@
 
 mod sources;
 
-use std::fmt;
-
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,8 +30,10 @@ pub const APPROVAL_ANNOTATION: &str = "sluice.dev/approval";
     doc = "An XdpMitigation describes one flood and the rules against it. The operator writes it. To decide it, set the \
         annotation sluice.dev/approval to approved or rejected.",
     printcolumn(name = "Target", type_ = "string", json_path = ".status.target"),
+    printcolumn(name = "Ports", type_ = "string", json_path = ".status.ports"),
     printcolumn(name = "Vector", type_ = "string", json_path = ".status.vector"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
+    printcolumn(name = "Attack", type_ = "string", json_path = ".status.attack.state"),
     printcolumn(name = "Nodes", type_ = "string", json_path = ".status.nodes.summary"),
     printcolumn(name = "Peak-pps", type_ = "integer", json_path = ".status.peak.packetsPerSecond"),
     printcolumn(name = "Dropped", type_ = "integer", json_path = ".status.dropped.packets"),
@@ -60,11 +60,23 @@ pub struct XdpMitigationStatus {
     /// The attacked host or prefix. The rules apply only to it.
     #[schemars(length(max = 64))]
     pub target: String,
+    /// The Service or load balancer at the target, such as Service default/web.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub service: Option<String>,
+    /// The attacked ports, such as TCP 443, separated by commas. Absent if no port stands out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub ports: Option<String>,
+    /// The filter's rule or the closed port that drops the flood, so that it needs no rules of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub dropped_by: Option<String>,
     /// The kinds of flood, such as ntp-amplification; unknown if there is no pattern; flowspec or blackhole for a request to routers.
     #[schemars(length(max = 1024))]
     pub vector: String,
     /// Enforced: the nodes drop the flood. AwaitingApproval: they count it. Observed: the protection's mode is Observe.
-    /// Unmitigated: no rule is in place; see the message. Rejected: someone rejected the rules. Expired: the flood is over.
+    /// Unmitigated: no rule stops the flood; see the message. Rejected: someone rejected the rules. Expired: the flood is over.
     /// Announced: the nodes ask routers to drop it. Doubtful: the traffic may be real clients, so it passes.
     pub phase: MitigationPhase,
     /// Why a part of the flood is not dropped, or why the rules were lifted.
@@ -106,7 +118,7 @@ pub struct XdpMitigationStatus {
     pub ended_at: Option<String>,
     /// The highest rate, estimated from samples.
     pub peak: TrafficRate,
-    /// The attack to which the flood belongs. It is absent if the traffic may be clients.
+    /// The attack to which the flood belongs. It is absent if the traffic may be clients, as it may above a capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attack: Option<AttackStatus>,
     /// The target's rate before the flood.
@@ -175,9 +187,67 @@ pub struct AttackStatus {
     pub ended_at: Option<String>,
     /// The highest rate of all its vectors on all nodes together.
     pub peak: TrafficRate,
+    /// Stopped, PartlyStopped, Passing or Over, by the measured rates. Absent during the first two seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<AttackState>,
+    /// The Service or load balancer at the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub service: Option<String>,
+    /// The kinds of flood, such as syn-flood, separated by commas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub kinds: Option<String>,
+    /// The attacked ports, such as TCP 443, separated by commas. Absent if no port stands out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub ports: Option<String>,
+    /// The rate that has reached the nodes in the last three seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arriving: Option<TrafficRate>,
+    /// The part of that rate that nothing has dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passing: Option<TrafficRate>,
+    /// What you can do about the part that passes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8192))]
+    pub advice: Option<String>,
+    /// All of the above in one sentence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16384))]
+    pub summary: Option<String>,
 }
 
-#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[schemars(inline)]
+pub enum AttackState {
+    Stopped,
+    PartlyStopped,
+    Passing,
+    Over,
+}
+
+impl AttackState {
+    /// Returns the value of the API's field.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+}
+
+#[derive(
+    JsonSchema,
+    Serialize,
+    Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    strum::Display,
+)]
 #[schemars(inline)]
 pub enum MitigationPhase {
     AwaitingApproval,
@@ -189,12 +259,6 @@ pub enum MitigationPhase {
     Expired,
     Announced,
     Doubtful,
-}
-
-impl fmt::Display for MitigationPhase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -35,9 +35,10 @@ pub const MAX_BASELINE_FACTOR: u32 = 1000;
     printcolumn(
         name = "Reason",
         type_ = "string",
-        json_path = ".status.conditions[?(@.type==\"Ready\")].reason",
-        priority = "1"
+        json_path = ".status.conditions[?(@.type==\"Ready\")].reason"
     ),
+    printcolumn(name = "Generation", type_ = "integer", json_path = ".metadata.generation"),
+    printcolumn(name = "Observed", type_ = "integer", json_path = ".status.observedGeneration"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Paused", type_ = "string", json_path = ".status.warnings[?(@.reason==\"Paused\")].reason"),
     validation = Rule::new("self.metadata.name.size() <= 63")

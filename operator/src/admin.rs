@@ -19,6 +19,7 @@ mod rate_bans;
 mod recovery;
 mod responses;
 mod revoke;
+mod rules;
 pub mod service_rates;
 mod traffic_check;
 pub mod traffic_history;
@@ -166,6 +167,17 @@ impl Admin for AdminService {
             counters: responses::counters(&fleet_status, &visibility, node, name),
         });
         Ok(Response::new(ListCountersResponse { nodes: nodes.collect() }))
+    }
+
+    async fn list_rules(
+        &self,
+        request: Request<ListRequest>,
+    ) -> Result<Response<v1::ListRulesResponse>, Status> {
+        let (fleet_status, principal, visibility) = self.authorize_read(&request).await?;
+        for kind in [Kind::XdpFilter, Kind::XdpNode] {
+            principal.require("list", kind).await?;
+        }
+        rules::of_node(&fleet_status, &visibility, &request.get_ref().name).map(Response::new)
     }
 
     async fn list_traffic_history(

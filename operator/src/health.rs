@@ -26,6 +26,7 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
     add_api_server(&mut health, status);
     add_checkpoint(&mut health, status);
     add_admin_hosts(&mut health, status);
+    add_webhooks(&mut health, status);
 
     // A node that is ahead has its own entry.
     let of_nodes = BTreeSet::from_iter(status.ahead.iter().map(ahead_problem));
@@ -135,6 +136,20 @@ fn add_admin_hosts(health: &mut Health, status: &FleetStatus) {
                 State::Warning,
                 reason::LAST_GOOD,
                 &format!("using its last addresses: {error}"),
+            );
+        }
+    }
+}
+
+fn add_webhooks(health: &mut Health, status: &FleetStatus) {
+    for (position, webhook) in status.addresses.fleet.notifications.webhooks.iter().enumerate() {
+        if let Some(error) = status.protection_counters.webhook_errors.of(webhook) {
+            let subject = Subject::Webhook(format!("notifications.webhooks[{position}]"));
+            health.add(
+                &subject,
+                State::Warning,
+                "NotNotified",
+                &format!("its last message was lost: {error}"),
             );
         }
     }

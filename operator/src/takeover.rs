@@ -77,22 +77,22 @@ impl AheadNode {
     pub fn message(&self) -> String {
         let fix = match self.losses.as_deref() {
             _ if !self.is_automatic => {
-                "its volume or checkpoint was lost or is an older copy; restore it, or run `kubectl sluice recover`".to_owned()
+                "the operator's volume or checkpoint was lost or is an older copy; restore it, or run `kubectl sluice recover`".to_owned()
             }
             None | Some([]) => "the operator takes over once the other nodes and replicas have reported".to_owned(),
             Some(losses) => format!(
-                "the node keeps its plan, because it would lose {}; restore that, or confirm the loss with `kubectl sluice recover`",
+                "the node keeps its plan, because it would lose {}; apply it again with the sets and lists that it uses, or confirm the loss with `kubectl sluice recover`",
                 short_list(losses, MAX_NAMED_LOSSES, ", ")
             ),
         };
-        format!("enforces epoch {}, which this operator never committed: {fix}", self.origin.epoch)
+        format!("has policies that the operator has no record of: {fix}")
     }
 }
 
 impl KeptObjects {
     pub fn message(&self) -> String {
         format!(
-            "keeps what the operator has lost: {}; restore that, or give it up with `kubectl sluice recover`",
+            "keeps what the operator has lost: {}; apply it again with the sets and lists that it uses, or give it up with `kubectl sluice recover`",
             short_list(&self.losses, MAX_NAMED_LOSSES, ", ")
         )
     }

@@ -3,7 +3,10 @@
 use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Status and troubleshooting", &["check", "status", "why", "nodes", "replicas", "get", "top", "ui"]),
+    (
+        "Status and troubleshooting",
+        &["check", "status", "rules", "why", "nodes", "replicas", "get", "top", "ui"],
+    ),
     ("Floods and packets", &["mitigations", "block", "unblock", "blocked", "drops", "capture"]),
     ("Policy files, without a cluster", &["lint", "explain", "test", "simulate", "compile", "pattern"]),
     ("Deployment", &["rollout", "import", "standalone", "join"]),

@@ -8,7 +8,7 @@ use super::why::PolicyName;
 const STATUS_HELP: &str = "Examples:
   kubectl sluice status
   kubectl sluice status --watch                   (until Ctrl-C)
-  kubectl sluice status -o wide                   (adds total drops, generation and hash)
+  kubectl sluice status -o wide                   (all problems and rows, with total drops, generation and hash)
   kubectl sluice status -o json | jq -r '.policies[] | select(.ready != \"True\") | .message'
 
 READY is True when the selected nodes have read the current generation back from their kernels.";

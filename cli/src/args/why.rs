@@ -18,7 +18,7 @@ const WHY_HELP: &str = "Examples:
 For an address, the output names each rule, set, list and mitigation that applies, with its expiry. \
 The exit code is 0 if a rule drops or limits packets because of the address, and 1 otherwise.
 
-For an enforced policy, the output shows the epoch and the time it was applied. Otherwise it gives the reason, such as \
+For an enforced policy, the output shows when it was applied, and -o wide adds the epoch. Otherwise it gives the reason, such as \
 a label mismatch, a rejection, a later rollout wave or an unreachable agent.
 The exit code is 0 if the node enforces the latest generation, and 1 otherwise.";
 

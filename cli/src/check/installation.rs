@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::ResourceExt;
+use sluice_crds::ProblemState;
 use sluice_proto::v1::{ListPoliciesResponse, ListRequest, NodeStatus};
 
 use super::facts::{Facts, PodCounts};
@@ -42,10 +43,11 @@ fn problems(response: &ListPoliciesResponse) -> CheckResult {
     let Some((worst, others)) = response.health.split_first() else {
         return passed("the operator reports no problem");
     };
-    let named = std::iter::once(worst).chain(health::causes(others));
+    let causes = others.iter().filter(|problem| health::state(problem) != ProblemState::Secondary);
+    let named = std::iter::once(worst).chain(causes);
     let names: Vec<String> =
-        named.map(|problem| format!("{} ({})", health::subject(problem), problem.reason)).collect();
-    let has_failed = matches!(worst.state.as_str(), "failed" | "rejected" | "invalid");
+        named.map(|problem| format!("{} ({})", health::Subject::of(problem), problem.reason)).collect();
+    let has_failed = health::state(worst) < ProblemState::Warning;
     let fix = format!("{}; `kubectl sluice status` shows all problems", health::line(worst));
     problem(if has_failed { Verdict::Failed } else { Verdict::Warning }, abbreviated_list(&names), fix)
 }

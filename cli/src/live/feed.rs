@@ -1,9 +1,11 @@
 //! Queries the operator at an interval, follows its drop samples, and reconnects after an outage.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use sluice_proto::v1::{DropBatch, ListRequest, WatchDropsRequest};
+use ipnet::IpNet;
+use sluice_proto::v1::{AddressReport, DropBatch, ListRequest, LookUpAddressesRequest, WatchDropsRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tonic::{Code, Response, Status, Streaming};
@@ -15,6 +17,7 @@ use crate::connect::{Operator, connect, refusal};
 
 /// The time limit for a round of queries, including a new connection.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(15);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Feed<'a> {
     connection: &'a Connection,
@@ -85,7 +88,10 @@ impl<'a> Feed<'a> {
 
     async fn refresh(&mut self) -> View {
         match self.query_in_time().await {
-            Ok(answers) => self.model.update(now_ms(), answers),
+            Ok(answers) => {
+                self.model.update(now_ms(), answers);
+                self.look_up_blocks().await;
+            }
             Err(error) => {
                 // A new connection also reads the kubeconfig again, which replaces an expired token.
                 self.operator = None;
@@ -94,6 +100,22 @@ impl<'a> Feed<'a> {
             }
         }
         self.view()
+    }
+
+    /// Asks why the dropped sources are blocked. The view does without the reasons if that fails.
+    async fn look_up_blocks(&mut self) {
+        let addresses = self.model.blocked_without_reason();
+        let Some(operator) = self.operator.as_mut().filter(|_| !addresses.is_empty()) else { return };
+        let host_prefix = |address: &String| Some(IpNet::from(address.parse::<IpAddr>().ok()?).to_string());
+        let Some(prefixes) = addresses.iter().map(host_prefix).collect() else { return };
+        let request = operator.look_up_addresses(LookUpAddressesRequest { prefixes, all_rules: false });
+        let reports = match timeout(LOOKUP_TIMEOUT, request).await {
+            Ok(Ok(response)) => response.into_inner().addresses,
+            Ok(Err(_)) | Err(_) => vec![AddressReport::default(); addresses.len()],
+        };
+        for (address, report) in addresses.into_iter().zip(reports) {
+            self.model.add_address_report(address, report);
+        }
     }
 
     async fn query_in_time(&mut self) -> anyhow::Result<Answers> {

@@ -2,6 +2,7 @@
 
 mod all_traffic;
 mod attacks;
+mod block_reasons;
 #[cfg(test)]
 pub mod fixtures;
 mod fleet_traffic;
@@ -19,12 +20,13 @@ use std::collections::VecDeque;
 
 use sluice_policy::short_list;
 use sluice_proto::v1::{
-    DropBatch, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
+    AddressReport, DropBatch, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
     TrafficPoint,
 };
 
 use super::view::{Cause, Notice, OperatorState, Part, Point, RuleSample, Traffic, View};
 use all_traffic::TrafficSamples;
+use block_reasons::BlockReasons;
 use origins::Origins;
 use rates::{CounterKey, Rates};
 use sources::Samples;
@@ -67,6 +69,7 @@ pub struct Model {
     samples: Samples,
     traffic_samples: TrafficSamples,
     origins: Origins,
+    block_reasons: BlockReasons,
     history: VecDeque<Point>,
 }
 
@@ -96,7 +99,8 @@ impl Model {
             self.mitigations = mitigations;
         }
         self.record_answer(Part::Sources, answers.drops);
-        self.samples.expire(now_ms);
+        self.samples.expire(now_ms, now_ms - HISTORY_MS);
+        self.block_reasons.forget_before(now_ms - HISTORY_MS);
         self.traffic_samples.expire(now_ms);
         self.origins.expire(now_ms);
         self.rates.estimate_bits(&self.traffic_samples.mean_lengths());
@@ -133,11 +137,21 @@ impl Model {
         self.samples.add(now_ms, batch);
     }
 
+    /// Returns the blocked sources that the operator should look up.
+    pub fn blocked_without_reason(&self) -> Vec<String> {
+        self.block_reasons.missing(self.now_ms, self.samples.top(&self.rates))
+    }
+
+    pub fn add_address_report(&mut self, address: String, report: AddressReport) {
+        self.block_reasons.add(self.now_ms, address, report);
+    }
+
     pub fn view(&self) -> View {
         let totals = self.rates.by_counter();
-        let (attacks, unreadable) = attacks::list(&self.mitigations.mitigations, &totals);
+        let attacks::Floods { attacks, overloads, notice } =
+            attacks::list(&self.mitigations.mitigations, &totals);
         let mut notices = self.notices.clone();
-        notices.extend(unreadable);
+        notices.extend(notice);
         notices.extend(self.late_notice());
         notices.extend(self.unsampled_notice());
 
@@ -148,12 +162,13 @@ impl Model {
             traffic: self.rates.fleet_traffic(),
             history: self.history.iter().copied().collect(),
             attacks,
+            overloads,
             rules: policies::busiest_rules(&totals, |counter| self.latest_packets(counter)),
-            sources: self.samples.top(&self.rates),
+            sources: self.block_reasons.fill(self.samples.top(&self.rates)),
             all_traffic: self.traffic_samples.top(|node| self.rates.is_backend(node)),
             policies: policies::list(&self.policies.policies),
             problems: self.policies.problems.clone(),
-            other_problems: policies::other_problems(&self.policies.health),
+            other_problems: policies::other_problems(&self.policies),
             balancers: policies::balancers(&self.policies.policies, &totals),
             nodes: nodes::list(&self.nodes.nodes, &self.rates, self.operator.answered_ms),
         })

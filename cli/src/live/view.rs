@@ -3,7 +3,7 @@
 //! Rates are per second. Times are Unix milliseconds. `None` means unknown, which differs from zero.
 
 use serde::Serialize;
-use sluice_crds::{FloodSources, MitigationPhase, MitigationRule, TrafficRate};
+use sluice_crds::{AttackState, FloodSources, MitigationPhase, MitigationRule, RolloutPhase, TrafficRate};
 use sluice_policy::Origin;
 
 use crate::mitigations::state::Dropping;
@@ -22,6 +22,8 @@ pub struct View {
     pub history: Vec<Point>,
     /// Active attacks, then those that ended most recently.
     pub attacks: Vec<Attack>,
+    /// Current traffic that exceeds a capacity or its usual rate, and may come from real clients.
+    pub overloads: Vec<Attack>,
     /// Busiest first.
     pub rules: Vec<Rule>,
     pub sources: Sources,
@@ -106,7 +108,19 @@ pub struct Attack {
     /// All mitigations of the attack.
     pub mitigations: Vec<String>,
     pub target: String,
+    pub service: Option<String>,
+    pub ports: Option<String>,
+    /// The names of the mitigations' rules.
     pub vector: String,
+    /// The kinds of flood.
+    pub kinds: Option<String>,
+    /// Absent until the leader has measured the attack, as the two rates are.
+    pub state: Option<AttackState>,
+    pub arriving: Option<TrafficRate>,
+    pub passing: Option<TrafficRate>,
+    pub advice: Option<String>,
+    /// The filter's rule or the closed port that drops the flood.
+    pub dropped_by: Option<String>,
     pub phase: MitigationPhase,
     /// On how many of its nodes the flood is dropped.
     pub dropping: Dropping,
@@ -115,7 +129,7 @@ pub struct Attack {
     pub ended_ms: Option<i64>,
     pub peak: TrafficRate,
     pub usual: TrafficRate,
-    /// Such as `3/3`: the nodes that have loaded the patterns.
+    /// The nodes that have the patterns, such as `3/3` or `2 armed`.
     pub nodes: Option<String>,
     /// Packets that the patterns drop, or only count if the phase is not `Enforced`.
     pub matched_pps: Option<f64>,
@@ -156,6 +170,8 @@ pub struct Sources {
     pub addresses: Vec<Source>,
     /// Grouped by /24 and /48.
     pub networks: Vec<Source>,
+    /// The addresses of the last 15 minutes that have no current sample, the latest first.
+    pub earlier: Vec<Source>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -168,10 +184,13 @@ pub struct Source {
     pub samples: usize,
     /// Absent if there are too few samples.
     pub estimated_pps: Option<f64>,
-    /// The policy, rule and summary of the latest sample.
+    /// The policy, rule, summary and time of the latest sample.
     pub policy: String,
     pub rule: String,
     pub packet: String,
+    pub time_ms: i64,
+    /// The reason of the block, if the block list has dropped the packet.
+    pub reason: Option<String>,
     /// That rule is in Audit mode, so it has not dropped the packet.
     pub audited: bool,
 }
@@ -216,7 +235,7 @@ pub struct Policy {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Rollout {
-    pub phase: String,
+    pub phase: RolloutPhase,
     pub wave: String,
     pub updated: u32,
     pub total: u32,

@@ -2,10 +2,10 @@
 
 use comfy_table::Cell;
 use jiff::{SignedDuration, Timestamp};
-use sluice_crds::{AttackStatus, XdpMitigationStatus};
+use sluice_crds::{AttackState, AttackStatus, TrafficRate, XdpMitigationStatus};
 
 use crate::output::Head::{Number, Text};
-use crate::output::{print_line, print_table, short, table};
+use crate::output::{Tone, print_line, print_table, short, table, toned};
 
 /// With `only_active`, it leaves out the attacks whose mitigations have all ended.
 pub fn print(statuses: &[XdpMitigationStatus], only_active: bool) -> anyhow::Result<()> {
@@ -17,29 +17,64 @@ pub fn print(statuses: &[XdpMitigationStatus], only_active: bool) -> anyhow::Res
         return Ok(());
     }
 
-    let mut rows = table(&[
-        Text("ATTACK ON"),
-        Text("STARTED"),
-        Text("LASTED"),
-        Number("PEAK PPS"),
-        Number("DROPPED"),
-        Text("VECTORS"),
-    ]);
-    for attack in attacks {
+    let mut heads = ["ATTACK ON", "PORTS", "FLOOD", "STATE"].map(Text).to_vec();
+    heads.extend(["ARRIVING", "PASSING", "PEAK PPS", "DROPPED"].map(Number));
+    heads.extend(["STARTED", "LASTED"].map(Text));
+    let mut rows = table(&heads);
+    for attack in &attacks {
         let mitigations = statuses
             .iter()
             .filter(|status| status.attack.as_ref().is_some_and(|other| other.id == attack.id));
         let dropped: f64 =
-            mitigations.clone().filter_map(|status| Some(status.dropped.as_ref()?.packets as f64)).sum();
-        let peak = short(attack.peak.packets_per_second as f64);
-        let vectors = vectors(mitigations.map(|status| &*status.vector));
-        rows.add_row(
-            [attack.target.clone(), attack.started_at.clone(), lasted(attack), peak, short(dropped), vectors]
-                .map(Cell::new),
-        );
+            mitigations.filter_map(|status| Some(status.dropped.as_ref()?.packets as f64)).sum();
+        let rate = |rate: Option<TrafficRate>| {
+            rate.map_or("-".to_owned(), |rate| short(rate.packets_per_second as f64))
+        };
+        let (state, tone) = state_label(attack.state);
+        rows.add_row([
+            Cell::new(target_label(&attack.target, attack.service.as_deref())),
+            Cell::new(attack.ports.as_deref().unwrap_or("-")),
+            Cell::new(attack.kinds.as_deref().unwrap_or("-")),
+            tone.map_or_else(|| Cell::new(state), |tone| toned(state, tone)),
+            Cell::new(rate(attack.arriving)),
+            Cell::new(rate(attack.passing)),
+            Cell::new(rate(Some(attack.peak))),
+            Cell::new(short(dropped)),
+            Cell::new(whole_seconds(&attack.started_at)),
+            Cell::new(lasted(attack)),
+        ]);
     }
     print_line("")?;
-    Ok(print_table(&rows)?)
+    print_table(&rows)?;
+    for attack in attacks {
+        if let Some(advice) = &attack.advice {
+            print_line(format_args!("\n{}: {advice}", attack.target))?;
+        }
+    }
+    Ok(())
+}
+
+pub fn target_label(target: &str, service: Option<&str>) -> String {
+    match service {
+        Some(service) => format!("{target} ({service})"),
+        None => target.to_owned(),
+    }
+}
+
+/// Returns the state as a table shows it, and its colour.
+pub fn state_label(state: Option<AttackState>) -> (&'static str, Option<Tone>) {
+    let Some(state) = state else { return ("Measuring", None) };
+    let tone = match state {
+        AttackState::Stopped => Some(Tone::Good),
+        AttackState::PartlyStopped => Some(Tone::Doubtful),
+        AttackState::Passing => Some(Tone::Bad),
+        AttackState::Over => None,
+    };
+    (state.name(), tone)
+}
+
+fn whole_seconds(time: &str) -> String {
+    time.parse::<Timestamp>().map_or_else(|_| time.to_owned(), |time| format!("{time:.0}"))
 }
 
 /// Joins the distinct vectors of several mitigations.

@@ -5,6 +5,7 @@ use sluice_crds::{
     XdpMitigationStatus, printable,
 };
 
+use super::attacks::target_label;
 use crate::output::{Head, print_line, short, wide_table};
 
 pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
@@ -41,13 +42,17 @@ fn fields(name: &str, status: &XdpMitigationStatus) -> Vec<(&'static str, String
     let mut fields = vec![
         ("Name", name.to_owned()),
         ("Protection", status.protection.clone()),
-        ("Target", status.target.clone()),
-        ("Vector", status.vector.clone()),
-        ("Phase", status.phase.to_string()),
+        ("Target", target_label(&status.target, status.service.as_deref())),
     ];
-    if let Some(message) = &status.message {
-        fields.push(("Message", message.clone()));
-    }
+    let optional = [
+        ("Ports", status.ports.clone()),
+        ("Vector", Some(status.vector.clone())),
+        ("Phase", Some(status.phase.to_string())),
+        ("Dropped by", status.dropped_by.clone()),
+        ("Message", status.message.clone()),
+        ("Attack", status.attack.as_ref().and_then(|attack| attack.summary.clone())),
+    ];
+    fields.extend(optional.into_iter().filter_map(|(label, value)| Some((label, value?))));
     fields.push(("Started", status.started_at.clone()));
     if let Some(ended_at) = &status.ended_at {
         fields.push(("Ended", ended_at.clone()));
@@ -156,12 +161,10 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
     print_line(format_args!("\nRule {name} matches {} of the attack samples.", percent(*attack_share)))?;
     // A limit does not depend on the nodes' reactions.
     let is_limit = name == "new-flows" || name == "requests";
-    if let Some(NodeReactions { answered, unanswered, rejected, unknown }) = reactions
+    if let Some(reactions) = reactions.and_then(describe_reactions)
         && !is_limit
     {
-        print_line(format_args!(
-            "Of those, {unanswered} got no answer, {rejected} a rejection, and {answered} a single answer. The reaction to {unknown} is unknown."
-        ))?;
+        print_line(reactions)?;
     }
 
     if let Some(explanation) = explain_defence(name, matches) {
@@ -197,6 +200,19 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
         return Ok(print_line(format_args!("  tcpdump: {tcpdump}"))?);
     }
     Ok(print_line(format_args!("  tcpdump '{tcpdump}'"))?)
+}
+
+/// Returns `None` if no node has seen what became of a sample.
+fn describe_reactions(reactions: NodeReactions) -> Option<String> {
+    let NodeReactions { answered, unanswered, rejected, unknown: _ } = reactions;
+    let known = answered + unanswered + rejected;
+    let percent = |samples: u64| (samples * 100).checked_div(known);
+    Some(format!(
+        "Without the rule, the nodes ignored {}% of such packets, rejected {}%, and answered {}% once.",
+        percent(unanswered)?,
+        percent(rejected)?,
+        percent(answered)?
+    ))
 }
 
 /// Explains a rule that matches ordinary packets too.

@@ -1,7 +1,7 @@
 //! Decides whether a mitigation really drops its flood. The phase Enforced only means that nodes should load its rules.
 
 use serde::Serialize;
-use sluice_crds::{MitigationPhase, XdpMitigationStatus};
+use sluice_crds::{AttackState, MitigationPhase, XdpMitigationStatus};
 
 use crate::output::Tone;
 
@@ -16,6 +16,12 @@ pub enum Dropping {
 impl Dropping {
     pub fn of(status: &XdpMitigationStatus) -> Dropping {
         let is_enforced = status.phase == MitigationPhase::Enforced;
+        match status.attack.as_ref().and_then(|attack| attack.state) {
+            Some(AttackState::Stopped) if is_enforced => return Dropping::Everywhere,
+            Some(AttackState::PartlyStopped) if is_enforced => return Dropping::Partly,
+            _ if is_enforced && status.dropped_by.is_some() => return Dropping::Everywhere,
+            _ => {}
+        }
         let is_announced = status.upstream.as_ref().is_some_and(|upstream| !upstream.announced_to.is_empty());
         let is_armed = is_enforced && !status.armed_by.is_empty();
         if is_announced || is_armed {

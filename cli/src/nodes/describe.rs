@@ -7,6 +7,8 @@ use super::findings::{Finding, Severity};
 use crate::health;
 use crate::output::{Tone, style};
 
+const MAX_PROBLEMS: usize = 10;
+
 /// Returns the lines to print. Control characters in the node's text are escaped.
 pub fn lines(node: &NodeStatus, findings: &[Finding]) -> Vec<String> {
     let nics = node.facts.as_ref().map_or(&[][..], |facts| &facts.nics);
@@ -22,7 +24,11 @@ pub fn lines(node: &NodeStatus, findings: &[Finding]) -> Vec<String> {
         lines.extend([String::new(), hint]);
     }
     lines.push(String::new());
-    lines.extend(node.problems.iter().map(|problem| format!("problem: {}", health::line(problem))));
+    let problems = node.problems.iter().take(MAX_PROBLEMS);
+    lines.extend(problems.map(|problem| format!("problem: {}", health::line(problem))));
+    if node.problems.len() > MAX_PROBLEMS {
+        lines.push(format!("{} more problems: add -o json", node.problems.len() - MAX_PROBLEMS));
+    }
     if node.other_problems > 0 {
         lines.push(format!(
             "Problems elsewhere: {}. `kubectl sluice status` lists them.",

@@ -1,10 +1,14 @@
 //! Prints the open ports of outward interfaces, for `nodes NODE` and `why ADDRESS`.
 
 use serde_json::{Value, json};
-use sluice_crds::printable;
+use sluice_crds::{abridged, printable};
+use sluice_policy::short_list;
 use sluice_proto::v1::{InterfacePorts, OpenPorts};
 
 use crate::output::{Head, print_line, print_table, wide_table};
+
+/// A table has at most this many rows, and a row names at most this many ports. `-o json` has them all.
+const MAX_LISTED: usize = 20;
 
 pub fn print(interfaces: &[InterfacePorts]) -> std::io::Result<()> {
     for ports in interfaces {
@@ -28,22 +32,36 @@ pub fn print(interfaces: &[InterfacePorts]) -> std::io::Result<()> {
 
 fn print_rows(openings: &[OpenPorts], peers_heading: &'static str) -> std::io::Result<()> {
     let mut rows = wide_table(&["PORTS", "PROTOCOL", "FAMILY", peers_heading].map(Head::Text));
-    for open in openings {
-        let peers = format!("{}{}", printable(&open.from), condition(open));
-        rows.add_row([open.ports.join(","), open.protocols.join(","), open.families.join(","), peers]);
+    for open in openings.iter().take(MAX_LISTED) {
+        let peers = format!("{}{}", printable(&abridged(&open.from)), condition(open));
+        rows.add_row([
+            short_list(&open.ports, MAX_LISTED, ","),
+            open.protocols.join(","),
+            open.families.join(","),
+            peers,
+        ]);
     }
-    print_table(&rows)
+    print_table(&rows)?;
+    match openings.len().saturating_sub(MAX_LISTED) {
+        0 => Ok(()),
+        omitted => print_line(format_args!("{omitted} more rows: add -o json")),
+    }
 }
 
 /// Describes the ports that one address reaches.
 pub fn summary(interface: &InterfacePorts) -> String {
     let describe = |open: &OpenPorts| {
-        format!("{} {}{}", open.protocols.join(" and "), open.ports.join(","), condition(open))
+        format!(
+            "{} {}{}",
+            open.protocols.join(" and "),
+            short_list(&open.ports, MAX_LISTED, ","),
+            condition(open)
+        )
     };
     let ports = if interface.open.is_empty() {
         without_ports(interface)
     } else {
-        Vec::from_iter(interface.open.iter().map(describe)).join("; ")
+        short_list(interface.open.iter().map(describe), MAX_LISTED, "; ")
     };
     format!("ports open to it on {} of {}: {ports}", interface.interface, interface.node)
 }

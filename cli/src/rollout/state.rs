@@ -1,6 +1,7 @@
 //! Reads the state of a filter's rollout from the operator's status.
 
 use anyhow::bail;
+use sluice_crds::RolloutPhase;
 use sluice_crds::{Kind, reason};
 use sluice_proto::v1::{ListPoliciesResponse, ListRequest, PolicyStatus, RolloutStatus};
 
@@ -45,11 +46,16 @@ pub fn is_rejected(filter: &PolicyStatus) -> bool {
 
 /// The phase `Done` only means that no wave is left. The nodes must also have programmed the generation.
 pub fn is_complete(filter: &PolicyStatus) -> bool {
-    let is_done = filter.rollout.as_ref().is_some_and(|rollout| rollout.phase == "Done");
+    let is_done = filter.rollout.as_ref().is_some_and(|rollout| phase_of(rollout) == RolloutPhase::Done);
     is_done && !is_rejected(filter) && (filter.ready == "True" || filter.programmed == filter.desired)
 }
 
 /// Returns the generation that is rolling out. A deletion has none, so the latest stands in.
 pub fn generation(filter: &PolicyStatus, rollout: &RolloutStatus) -> i64 {
     if rollout.generation == 0 { filter.generation } else { rollout.generation }
+}
+
+/// A phase that this CLI does not know counts as Advancing.
+pub fn phase_of(rollout: &sluice_proto::v1::RolloutStatus) -> RolloutPhase {
+    rollout.phase.parse().unwrap_or_default()
 }

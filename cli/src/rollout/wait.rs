@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use kube::api::{Api, ListParams};
+use sluice_crds::RolloutPhase;
 use sluice_crds::XdpFilter;
 use sluice_proto::v1::{PolicyStatus, RolloutStatus};
 use tokio::time::{Instant, sleep};
 
-use super::state::{filter_in, is_complete, is_rejected, with_rollout};
+use super::state::{filter_in, is_complete, is_rejected, phase_of, with_rollout};
 use crate::args::Connection;
 use crate::connect::{Outage, cluster_client, connect, is_cluster, policies};
 use crate::http_status::FORBIDDEN;
@@ -101,12 +102,12 @@ fn progress(saved: Option<&SavedGeneration>, filter: Option<&PolicyStatus>) -> P
         return Progress::Stalled;
     }
     let Some(rollout) = &filter.rollout else { return Progress::Ended };
-    match rollout.phase.as_str() {
-        "Advancing" | "Holding" => Progress::Advancing,
-        "Paused" | "Halted" | "RolledBack" => Progress::Stalled,
-        "Done" if filter.rejected > 0 => Progress::Stalled,
-        "Done" if !is_complete(filter) => Progress::Advancing,
-        _ => Progress::Ended,
+    match phase_of(rollout) {
+        RolloutPhase::Advancing | RolloutPhase::Holding => Progress::Advancing,
+        RolloutPhase::Paused | RolloutPhase::Halted | RolloutPhase::RolledBack => Progress::Stalled,
+        RolloutPhase::Done if filter.rejected > 0 => Progress::Stalled,
+        RolloutPhase::Done if !is_complete(filter) => Progress::Advancing,
+        RolloutPhase::Done => Progress::Ended,
     }
 }
 

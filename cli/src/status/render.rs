@@ -7,37 +7,52 @@ use serde_json::{Value, json};
 use sluice_crds::{Kind, printable};
 use sluice_proto::v1::{ListPoliciesResponse, PolicyStatus, SetStatus};
 
-use super::{bgp, failing_nodes, hosts};
+use super::problems::{self, Installation};
+use super::{bgp, hosts};
 use crate::block::parts;
 use crate::health;
 use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
 
-pub fn print_tables(response: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
-    let tables: Vec<Table> =
-        Kind::ALL.iter().filter_map(|&kind| table_of_kind(kind, &response.policies, wide)).collect();
-    for (index, table) in tables.iter().enumerate() {
+/// Without `-o wide`, a table has at most this many rows.
+const MAX_ROWS: usize = 10;
+
+/// The policies of one kind.
+struct KindTable {
+    table: Table,
+    /// The number of rows that did not fit.
+    omitted: usize,
+}
+
+pub fn print_tables(
+    response: &ListPoliciesResponse,
+    installation: &Installation,
+    wide: bool,
+) -> anyhow::Result<()> {
+    problems::print(response, installation, wide)?;
+    let tables =
+        Vec::from_iter(Kind::ALL.iter().filter_map(|&kind| table_of_kind(kind, &response.policies, wide)));
+    for (index, KindTable { table, omitted }) in tables.iter().enumerate() {
         if index > 0 {
             print_line("")?;
         }
         print_table(table)?;
+        if *omitted > 0 {
+            print_line(format_args!("{omitted} more: add -o wide"))?;
+        }
     }
     bgp::print_sessions(&response.policies)?;
     if tables.is_empty() {
         print_line("No policies.")?;
     }
     hosts::print(&response.hosts)?;
-
-    for policy in response.policies.iter().filter(|policy| policy.ready != "True") {
-        print_failure(policy)?;
+    if wide {
+        response.policies.iter().try_for_each(print_unhealthy_backends)?;
     }
-    for policy in &response.policies {
-        print_warnings(policy)?;
-    }
-    Ok(print_fleet_problems(response)?)
+    Ok(())
 }
 
 /// Returns `None` if there is no policy of this kind to show.
-fn table_of_kind(kind: Kind, policies: &[PolicyStatus], wide: bool) -> Option<Table> {
+fn table_of_kind(kind: Kind, policies: &[PolicyStatus], wide: bool) -> Option<KindTable> {
     let (heads, cells): (_, Cells) = match kind {
         Kind::XdpFilter => (filter_heads(wide), filter_cells),
         Kind::XdpLoadBalancer => (balancer_heads(wide), balancer_cells),
@@ -51,59 +66,34 @@ fn table_of_kind(kind: Kind, policies: &[PolicyStatus], wide: bool) -> Option<Ta
     // The row of the block list counts the entries of its parts.
     let hides_parts = !wide && policies.len() > 1;
 
-    let mut rows = if wide { wide_table(&heads) } else { table(&heads) };
-    for policy in policies.iter().filter(|policy| policy.kind == kind.name()) {
-        if hides_parts && is_ready_part_of_block_list(policy) {
-            continue;
-        }
-        rows.add_row(cells(vec![Cell::new(name(policy))], policy, wide));
+    let of_kind = policies.iter().filter(|policy| policy.kind == kind.name());
+    let mut shown =
+        Vec::from_iter(of_kind.filter(|policy| !(hides_parts && is_ready_part_of_block_list(policy))));
+    let omitted = if wide { 0 } else { shown.len().saturating_sub(MAX_ROWS) };
+    if omitted > 0 {
+        shown.sort_by_key(|policy| policy.ready == "True");
+        shown.truncate(MAX_ROWS);
     }
-    if rows.is_empty() { None } else { Some(rows) }
+
+    let mut table = if wide { wide_table(&heads) } else { table(&heads) };
+    for policy in &shown {
+        table.add_row(cells(vec![Cell::new(name(policy))], policy, wide));
+    }
+    (!shown.is_empty()).then_some(KindTable { table, omitted })
 }
 
 fn is_ready_part_of_block_list(policy: &PolicyStatus) -> bool {
     policy.set.is_some() && policy.ready == "True" && parts::is_part(&policy.name)
 }
 
-fn print_failure(policy: &PolicyStatus) -> io::Result<()> {
-    print_line(format_args!("\n{}: {}", name(policy), printable(&policy.message)))?;
-    for failing in failing_nodes::not_in_message(policy) {
-        print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, printable(&failing.message)))?;
-    }
-    Ok(())
-}
-
-fn print_warnings(policy: &PolicyStatus) -> io::Result<()> {
-    let name = name(policy);
-    if let Some(set) = &policy.set
-        && !set.error.is_empty()
-    {
-        print_line(format_args!("\n{name}: using the last valid version of {}", printable(&set.error)))?;
-    }
+fn print_unhealthy_backends(policy: &PolicyStatus) -> io::Result<()> {
     for backend in &policy.unhealthy_backends {
-        print_line(format_args!("\n{name}: backend {} is unhealthy: {}", backend.address, backend.detail))?;
-    }
-    for warning in &policy.warnings {
-        print_line(format_args!("\n{name}: warning: {}", printable(warning)))?;
-    }
-    Ok(())
-}
-
-fn print_fleet_problems(response: &ListPoliciesResponse) -> io::Result<()> {
-    for problem in health::causes(&response.health).filter(|problem| !health::is_of_source(problem)) {
-        let is_closed_vip = problem.kind == Kind::XdpLoadBalancer.name()
-            && problem.reason == sluice_lint::Reason::ShadowedByFilter.as_str();
-        let is_of_policy = response.policies.iter().any(|policy| policy.kind == problem.kind);
-        // The other problems of policies were printed before, with more detail.
-        if is_closed_vip || !is_of_policy {
-            print_line(format_args!("\n{}", health::line(problem)))?;
-        }
-    }
-    for problem in &response.problems {
-        print_line(format_args!("\nnot applied: {problem}"))?;
-    }
-    for effect in &response.recovery {
-        print_line(format_args!("\nrecovery {}", printable(effect)))?;
+        print_line(format_args!(
+            "{}: backend {} is unhealthy: {}",
+            name(policy),
+            backend.address,
+            backend.detail
+        ))?;
     }
     Ok(())
 }
@@ -205,8 +195,12 @@ fn balancer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Ve
 }
 
 fn progress_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
+    let partly = match policy.partly_programmed {
+        0 => String::new(),
+        nodes => format!(" ({nodes} partly)"),
+    };
     cells.extend([
-        Cell::new(format!("{}/{}", policy.programmed, policy.desired)),
+        Cell::new(format!("{}/{}{partly}", policy.programmed, policy.desired)),
         Cell::new(drop_rate(policy)),
         ready(policy),
         Cell::new(&policy.reason),
@@ -271,13 +265,14 @@ fn name(policy: &PolicyStatus) -> String {
     printable(&format!("{}{slash}{}", policy.namespace, policy.name)).into_owned()
 }
 
-pub fn structured(response: &ListPoliciesResponse) -> Value {
+pub fn structured(response: &ListPoliciesResponse, installation: &Installation) -> Value {
     let policies: Vec<Value> = response.policies.iter().map(structured_policy).collect();
     let epoch = response.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
     let health: Vec<Value> = response.health.iter().map(health::structured).collect();
     json!({
         "epoch": epoch, "policies": policies, "problems": response.problems,
         "health": health, "recovery": response.recovery, "hosts": hosts::structured(&response.hosts),
+        "causes": problems::structured(response, installation), "attacks": response.attacks,
     })
 }
 

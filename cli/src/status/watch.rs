@@ -6,6 +6,7 @@ use std::time::Duration;
 use sluice_proto::v1::ListPoliciesResponse;
 use tokio::time::sleep;
 
+use super::problems::Installation;
 use super::render::{print_tables, structured};
 use crate::args::{Connection, Output};
 use crate::connect::{Outage, connect, policies};
@@ -21,7 +22,11 @@ const ANY_NAME: &str = "";
 ///
 /// # Errors
 /// The first connection fails, or a write to standard output fails.
-pub async fn watch(connection: &Connection, output: Output) -> anyhow::Result<!> {
+pub async fn watch(
+    connection: &Connection,
+    installation: &Installation,
+    output: Output,
+) -> anyhow::Result<!> {
     let mut operator = Some(connect(connection).await?);
     let mut last = LastOutput::default();
     loop {
@@ -29,7 +34,7 @@ pub async fn watch(connection: &Connection, output: Output) -> anyhow::Result<!>
             Ok(response) => {
                 let must_print = last.record_success(&response);
                 if must_print {
-                    show(&response, output, last.shown.is_none())?;
+                    show(&response, installation, output, last.shown.is_none())?;
                     last.shown = Some(response);
                 }
             }
@@ -57,12 +62,17 @@ impl LastOutput {
 }
 
 /// On a terminal, tables replace the previous output. All other output is appended, with one line per JSON object.
-fn show(response: &ListPoliciesResponse, output: Output, is_first: bool) -> anyhow::Result<()> {
+fn show(
+    response: &ListPoliciesResponse,
+    installation: &Installation,
+    output: Output,
+    is_first: bool,
+) -> anyhow::Result<()> {
     match output {
-        Output::Json => print_json_line(&structured(response))?,
+        Output::Json => print_json_line(&structured(response, installation))?,
         Output::Yaml => {
             print_line("---")?;
-            print_structured(&structured(response), output)?;
+            print_structured(&structured(response, installation), output)?;
         }
         Output::Table | Output::Wide => {
             if io::stdout().is_terminal() {
@@ -70,7 +80,7 @@ fn show(response: &ListPoliciesResponse, output: Output, is_first: bool) -> anyh
             } else if !is_first {
                 print_line("")?;
             }
-            print_tables(response, output == Output::Wide)?;
+            print_tables(response, installation, output == Output::Wide)?;
         }
     }
     Ok(io::stdout().flush()?)

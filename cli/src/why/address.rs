@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
-use sluice_crds::{Kind, printable};
+use sluice_crds::{Kind, printable, reason};
 use sluice_proto::v1::{
     AddressListing, AddressReport, AddressRule, ListRequest, LookUpAddressesRequest, NodeStatus,
     PolicyStatus, RateBan, RateBansResponse,
@@ -69,8 +69,14 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
             print_structured(&value, output)?;
         }
         Output::Table | Output::Wide => {
-            let (state, tone) =
-                if is_banned { ("is banned", Tone::Bad) } else { verdict.describe(is_confirmed) };
+            let (state, tone) = match verdict {
+                _ if is_banned => ("is banned", Tone::Bad),
+                Verdict::NotBlocked if report.rules.iter().any(is_shared_limit) => (
+                    "is not blocked, but a limit on all clients may drop some of its packets",
+                    Tone::Doubtful,
+                ),
+                _ => verdict.describe(is_confirmed),
+            };
             let style = style(Some(tone));
             print_line(format_args!("{address} {style}{state}{style:#}"))?;
             for block in &kept_blocks {
@@ -104,8 +110,10 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
 /// A node that lags behind may enforce an earlier version of a policy. A disconnected node may also enforce a deleted one.
 fn all_nodes_confirm(policies: &[PolicyStatus], nodes: &[NodeStatus]) -> bool {
     let can_block = |policy: &&PolicyStatus| policy.kind == Kind::XdpFilter.name() || policy.set.is_some();
-    let is_on_all_nodes =
-        |policy: &PolicyStatus| policy.programmed + policy.partly_programmed >= policy.desired;
+    // An invalid edit never reaches the nodes, and the answer is about the last valid version.
+    let is_on_all_nodes = |policy: &PolicyStatus| {
+        policy.reason == reason::INVALID || policy.programmed + policy.partly_programmed >= policy.desired
+    };
     // A node without facts has never had an agent.
     let has_silent_node = nodes.iter().any(|node| !node.connected && node.facts.is_some());
     policies.iter().filter(can_block).all(is_on_all_nodes) && !has_silent_node
@@ -113,33 +121,7 @@ fn all_nodes_confirm(policies: &[PolicyStatus], nodes: &[NodeStatus]) -> bool {
 
 impl Verdict {
     pub fn of(report: &AddressReport) -> Verdict {
-        let mut verdict = Verdict::NotBlocked;
-        let mut exemptions = Vec::new();
-        for rule in report.rules.iter().filter(|rule| !rule.audited) {
-            if matches!(rule.action.as_str(), "Pass" | "Next") {
-                exemptions.push(rule);
-                continue;
-            }
-            // Next only leaves its own filter.
-            let is_exempted =
-                exemptions.iter().any(|earlier| earlier.action == "Pass" || earlier.policy == rule.policy);
-            let blocks_all = rule.conditions.is_empty() && rule.action != "RateLimit";
-            // A rule that limits some packets of every address does not block this one in particular.
-            if !blocks_all && !rule.by_address {
-                continue;
-            }
-            let is_on_no_node = rule.programmed == 0;
-            if is_on_no_node {
-                if verdict == Verdict::NotBlocked {
-                    verdict = Verdict::Unconfirmed;
-                }
-            } else if blocks_all && !is_exempted && !rule.egress {
-                return Verdict::Blocked;
-            } else {
-                verdict = Verdict::PartlyBlocked;
-            }
-        }
-        verdict
+        Decision::of(report).verdict
     }
 
     fn describe(self, is_confirmed: bool) -> (&'static str, Tone) {
@@ -159,14 +141,61 @@ impl Verdict {
     }
 }
 
+struct Decision {
+    verdict: Verdict,
+    /// The position of the rule that leads to the verdict.
+    rule: Option<usize>,
+}
+
+impl Decision {
+    fn of(report: &AddressReport) -> Decision {
+        let mut decision = Decision { verdict: Verdict::NotBlocked, rule: None };
+        let mut exemptions = Vec::new();
+        for (position, rule) in report.rules.iter().enumerate().filter(|(_, rule)| !rule.audited) {
+            if matches!(rule.action.as_str(), "Pass" | "Next") {
+                exemptions.push(rule);
+                continue;
+            }
+            // Next only leaves its own filter.
+            let is_exempted =
+                exemptions.iter().any(|earlier| earlier.action == "Pass" || earlier.policy == rule.policy);
+            let blocks_all = rule.conditions.is_empty() && rule.action != "RateLimit";
+            // A rule that limits some packets of every address does not block this one in particular.
+            if !blocks_all && !rule.by_address {
+                continue;
+            }
+            let is_on_no_node = rule.programmed == 0;
+            if is_on_no_node {
+                if decision.verdict == Verdict::NotBlocked {
+                    decision = Decision { verdict: Verdict::Unconfirmed, rule: Some(position) };
+                }
+            } else if blocks_all && !is_exempted && !rule.egress {
+                return Decision { verdict: Verdict::Blocked, rule: Some(position) };
+            } else if decision.verdict != Verdict::PartlyBlocked {
+                decision = Decision { verdict: Verdict::PartlyBlocked, rule: Some(position) };
+            }
+        }
+        let passes_it = |rule: &AddressRule| rule.by_address && rule.action == "Pass" && !rule.audited;
+        let first = |test: fn(&AddressRule) -> bool| report.rules.iter().position(test);
+        Decision { rule: decision.rule.or(first(is_shared_limit)).or(first(passes_it)), ..decision }
+    }
+}
+
+/// Whether it is a limit that the nodes have armed against all clients of a service.
+fn is_shared_limit(rule: &AddressRule) -> bool {
+    rule.kind == Kind::XdpMitigation.name() && rule.action == "RateLimit" && !rule.audited
+}
+
 fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Vec<String> {
-    let mut lines = Vec::new();
+    let deciding = Decision::of(report).rule;
+    let mut lines =
+        deciding.map_or_default(|position| rule_lines(&report.rules[position], &report.listings, now));
     if let Some(address_origin) = &report.origin {
         lines.push(format!("  it belongs to {}", origin::from_answer(address_origin)));
     }
 
     let mut general_rules = 0;
-    for rule in &report.rules {
+    for (_, rule) in report.rules.iter().enumerate().filter(|(position, _)| Some(*position) != deciding) {
         let is_general =
             !rule.by_address && !rule.conditions.is_empty() && rule.kind != Kind::XdpMitigation.name();
         if is_general {
@@ -351,6 +380,21 @@ mod tests {
                 "  1 more rules match some packets of every address: add -o wide"
             ]
         );
+    }
+
+    #[test]
+    fn the_deciding_rule_comes_before_earlier_rules_for_all_addresses() {
+        let named =
+            |name: &str, rule| AddressRule { kind: "XdpMitigation".into(), rule: name.into(), ..rule };
+        let flood = named("flood", rule("Drop", false, &["source ports"]));
+        for deciding in
+            [rule("Drop", true, &[]), rule("RateLimit", false, &["port"]), rule("Pass", true, &[])]
+        {
+            let rules = vec![flood.clone(), named("deciding", deciding)];
+            let lines = lines(&AddressReport { rules, ..AddressReport::default() }, 5, Timestamp::UNIX_EPOCH);
+            assert_eq!(lines.len(), 2);
+            assert!(lines[0].contains("rule deciding") && lines[1].contains("rule flood"), "{lines:?}");
+        }
     }
 
     #[test]

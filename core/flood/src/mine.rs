@@ -44,7 +44,7 @@ pub(crate) use condition::{Condition, Conditions};
 pub(crate) use counts::{count_where, holds_for_most, ranked};
 pub use evidence::{Evidence, FieldEvidence};
 pub(crate) use field::{Field, icmp_type_of};
-pub(crate) use library::{is_amplified, reflector_port};
+pub(crate) use library::{is_amplified, reflection_name, reflector_port};
 pub(crate) use names::MAX_EXCEPTIONS;
 pub use names::Name;
 pub(crate) use one_way::MAX_SPARED;

@@ -2,16 +2,21 @@
 //! milliseconds.
 //!
 //! The [`Ledger`] holds every [`Mitigation`]. `filter` derives the filter that nodes load, and `summary` the text that users see.
+//! The records of one target form an [`Attack`], whose outcome follows from the measured traffic.
 //! A flood that routers should drop gets a second record, its [`Escalation`], which users approve or reject separately.
 
 mod announcement;
+mod attack;
 mod filter;
 mod ledger;
 mod record;
 mod source_watch;
 mod summary;
+mod traffic;
 
+pub use attack::{Attack, Measurement, Outcome, kind_names, port_names};
 pub use filter::InvalidRule;
 pub use ledger::{Changes, DecisionError, Ledger, Network, Observation};
-pub use record::{Attack, Escalation, Mitigation, MitigationPhase, NodePause, Route};
+pub use record::{Escalation, Filtered, Mitigation, MitigationPhase, NodePause, Route};
 pub use source_watch::SourceWatch;
+pub use traffic::Throughput;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sluice_plan::Load;
 
-use crate::detect::{Capacity, Detector, FloodReport, Sample, Sender, Settings, Suspect, UsualRates};
+use crate::detect::{Capacity, Detector, FloodReport, Sample, Sender, Settings, Suspect, Tally, UsualRates};
 use crate::shares::Shares;
 use crate::standby::LoadReport;
 
@@ -100,6 +100,14 @@ impl Monitor {
             }
         }
         suspects
+    }
+
+    /// Returns each protection's [unwanted packets](Detector::take_tally), by its uid.
+    pub fn take_tallies(&mut self, now: i64) -> BTreeMap<String, Tally> {
+        self.detectors
+            .iter_mut()
+            .map(|(uid, watched)| (uid.clone(), watched.detector.take_tally(now)))
+            .collect()
     }
 
     pub fn report(&self) -> Report {

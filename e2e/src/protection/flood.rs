@@ -50,7 +50,28 @@ pub struct Outcome {
     pub share_dropped: f64,
 }
 
+/// Frames per second over all edges.
+#[derive(Clone, Copy, Debug)]
+pub struct Rates {
+    pub sent: f64,
+    pub passed: f64,
+}
+
+impl Rates {
+    #[must_use]
+    pub fn plus(self, other: Rates) -> Rates {
+        Rates { sent: self.sent + other.sent, passed: self.passed + other.passed }
+    }
+}
+
 impl Flooding {
+    pub fn rates_since(&mut self, start: Instant) -> Rates {
+        let seconds = start.elapsed().as_secs_f64();
+        let frames = self.edges.iter_mut().flat_map(EdgeFlood::frames);
+        let sent = frames.filter(|(at, _)| *at >= start).count() as f64 / seconds;
+        Rates { sent, passed: sent * (1.0 - self.share_dropped(start)) }
+    }
+
     pub fn of(fleet: &Fleet, flood: Flood, target: IpAddr) -> anyhow::Result<Flooding> {
         Flooding::of_rate(fleet, flood, target, FLOOD_RATE)
     }

@@ -41,7 +41,7 @@ fn the_annotation_approves_a_mitigation(server: &Server, operator: &Operator, no
     assert!(node.policies().contains(&name));
 
     let row = server.kubectl(&["get", "xdpmitigation", &name, "--no-headers"]);
-    // Dropped and Ended are still empty.
+    // Ports, Attack, Dropped and Ended are empty, because only a switch has sampled the flood.
     let cells: Vec<&str> = row.split_whitespace().collect();
     let [_, target, vector, phase, nodes, peak, _started] = cells[..] else { panic!("{row}") };
     assert!(target.starts_with(&switch.victim.to_string()) && vector.contains("ntp"), "{row}");

@@ -24,7 +24,7 @@ fn agents_keep_enforcing_during_recovery_from_a_lost_volume() {
     fleet.start_operator().unwrap();
     let file = fleet.data().join("status/problems.txt");
     let said = eventually(PATIENCE, || {
-        Ok(fs::read_to_string(&file).ok().filter(|text| text.contains("node edge-1: enforces epoch")))
+        Ok(fs::read_to_string(&file).ok().filter(|text| text.contains("node edge-1: has policies")))
     });
     let said = said.unwrap_or_else(|error| panic!("{error:#}{}", fleet.log_tails()));
     assert!(said.contains("run `kubectl sluice recover`"), "{said}");

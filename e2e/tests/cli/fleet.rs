@@ -23,7 +23,7 @@ metadata: {name: edge}
 spec:
   interfaces: {names: [eth0]}
   rules:
-  - {name: flood, action: Drop, match: {protocols: [UDP], destinationPorts: [\"5353\"]}}
+  - {name: flood, comment: no mDNS, action: Drop, match: {protocols: [UDP], destinationPorts: [\"5353\"]}}
   - {name: watched, action: Drop, mode: Audit, match: {protocols: [UDP], destinationPorts: [\"5354\"]}}
   - {name: quiet, action: Drop, match: {protocols: [TCP], destinationPorts: [\"1\"]}}
 ";
@@ -107,6 +107,7 @@ fn commands_report_the_state_of_a_running_fleet() {
     scenarios.run("metrics", || metrics_agree_with_counters(&fleet));
     scenarios.run("promtool", || promtool::accepts_the_metrics(&fleet));
     scenarios.run("status", || status_and_nodes(&fleet));
+    scenarios.run("rules", || rules_are_listed_in_order_with_counters(&fleet));
     scenarios.run("drops", || drops::are_seen_one_by_one(&fleet, directory.path()));
     scenarios.run("lint", || lint_warnings_are_in_the_status(&fleet));
     scenarios.run("deletion", || a_deletion_waits_for_its_confirmation(&fleet));
@@ -223,9 +224,29 @@ fn lint_warnings_are_in_the_status(fleet: &Fleet) {
         (0..2).map(|at| (&status["warnings"][at]["rule"], &status["warnings"][at]["reason"])).collect();
     assert_eq!(said, [(&"late".into(), &"Shadowed".into()), (&"ssh".into(), &"ShadowedByFailsafe".into())]);
     let table = cli.run("status").succeeds();
-    assert!(table.contains("edge: warning: Shadowed: late never matches"), "{table}");
+    assert!(table.contains("warning: XdpFilter/edge: Shadowed: late never matches"), "{table}");
     fleet.write_policy("edge.yaml", EDGE).unwrap();
     wait(0, "Accepted");
+}
+
+fn rules_are_listed_in_order_with_counters(fleet: &Fleet) {
+    let cli = Cli(fleet);
+    let printed = cli.run("rules edge-1").succeeds();
+    let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+    let lines =
+        Vec::from_iter(printed.lines().skip_while(|line| !line.starts_with("XdpFilter")).take(5).map(words));
+    let expected = [
+        "XdpFilter/edge, incoming on eth0:",
+        "RULE ACTION PORTS FROM TO PACKETS DROPPED DETAILS",
+        "flood Drop UDP 5353 anywhere anywhere 500 500 # no mDNS",
+        "watched Drop (Audit) UDP 5354 anywhere anywhere 30 0",
+        "quiet Drop TCP 1 anywhere anywhere 0 0",
+    ];
+    assert_eq!(lines, expected, "{printed}");
+    assert!(printed.contains("TCP 22"), "{printed}");
+    assert_eq!(cli.run("rules edge-2 -o json").json()["policies"][0]["rules"][0]["counters"]["dropped"], 7);
+    cli.run("rules").fails(1, &["name one of the nodes: edge-1, edge-2"]);
+    cli.run("rules edge-9").fails(1, &["there is no node edge-9"]);
 }
 
 fn status_and_nodes(fleet: &Fleet) {
@@ -290,7 +311,9 @@ fn a_deletion_waits_for_its_confirmation(fleet: &Fleet) {
     std::fs::remove_file(fleet.policies().join("more.yaml")).unwrap();
     let held = cli.until("status -o json", |status| status["policies"][0]["reason"] == "MassDeletion");
     assert_eq!(count(&held), 5);
-    assert!(cli.run("status").succeeds().contains("disappeared from the source at once"));
+    assert!(
+        cli.run("status").succeeds().starts_with("error: the deletion of 4 objects that disappeared at once")
+    );
     assert!(cli.run("confirm-deletion").succeeds().starts_with("confirmed"));
     cli.until("status -o json", |status| count(status) == 1 && status["policies"][0]["ready"] == "True");
 }

@@ -5,6 +5,7 @@
 
 mod block;
 mod captures;
+mod common_faults;
 mod doc_examples;
 mod drops;
 mod examples;

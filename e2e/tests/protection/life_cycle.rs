@@ -82,7 +82,9 @@ fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
     assert!(error.contains("has the phase Expired"), "{error}");
     // On a slow machine, the node proposes its defence before the operator has the pattern.
     let mut all = std::iter::repeat_with(|| messages.recv_timeout(PATIENCE).unwrap());
-    let events = [(); 3].map(|()| all.find(|event| event["name"] == name).unwrap());
+    let is_phase_change =
+        |event: &serde_json::Value| !event["text"].as_str().unwrap().contains("packets/s arrive");
+    let events = [(); 3].map(|()| all.find(|event| event["name"] == name && is_phase_change(event)).unwrap());
     assert_eq!(
         events.each_ref().map(|event| event["event"].as_str().unwrap()),
         ["started", "changed", "ended"]

@@ -11,6 +11,7 @@ mod full_node;
 mod life_cycle;
 mod standby;
 mod surges;
+mod views;
 
 use std::time::Duration;
 

@@ -25,7 +25,7 @@ pub struct Counter {
 /// The outcome that a counter records. Its index is `counted * slots + slot`. Neighbouring rules usually have
 /// the same outcome, so this layout lets their counters share cache lines.
 #[repr(u32)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Counted {
     Pass = 0,
     Drop = 1,

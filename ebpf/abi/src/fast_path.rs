@@ -46,7 +46,7 @@ impl Stage {
 
 /// An entry and its counter slot.
 #[repr(transparent)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Decision(pub u32);
 
 impl Decision {

@@ -13,7 +13,7 @@ pub const PATTERNS_OF_GROUP: usize = 8;
 /// Matches if the masked bytes at the offset equal the value. A pattern that extends past the packet's end
 /// does not match.
 #[repr(C)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
 pub struct Pattern {
     /// In memory order, without bits outside `mask`. Both fields are zero after `length` bytes.

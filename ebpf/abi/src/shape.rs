@@ -22,7 +22,7 @@ pub mod protocol {
     pub const EXTENSIONS: [u8; 8] = [0, 43, FRAGMENT, 51, 60, 135, 139, 140];
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Shape {
     pub is_v6: bool,
     pub transport: Transport,
@@ -30,7 +30,7 @@ pub struct Shape {
     pub number: usize,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Transport {
     Udp,
     Tcp,
@@ -41,7 +41,7 @@ pub enum Transport {
 }
 
 /// An IPv6 fragment has no extension header but the fragment header.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fragment {
     Whole,
     First,
@@ -208,7 +208,7 @@ pub fn protocol_has_ports(number: u8) -> bool {
 }
 
 /// A big-endian number in the frame.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Field {
     pub offset: i16,
     pub bytes: usize,

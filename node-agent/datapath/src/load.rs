@@ -19,6 +19,7 @@ mod elf_cache;
 mod entry;
 pub(crate) mod failsafe;
 mod fast_path;
+mod fingerprint;
 pub(crate) mod flow_summary;
 mod functions;
 pub(crate) mod instruction;
@@ -58,6 +59,7 @@ pub(crate) use direct_tables::{DirectTable, addressed, element_size as addressed
 pub(crate) use elements::entries;
 pub(crate) use elements::{entries_with_slots, with_slots};
 use fast_path::FastPath;
+use fingerprint::fingerprint;
 use instruction::{Code, MAX_JUMP};
 pub(crate) use link::{
     TracePrograms, load_flow_program, load_mark_program, load_mss_clamp, load_private_mss_clamp,
@@ -166,10 +168,4 @@ fn load_once(
 /// Returns the [`Loaded::fingerprint`] that a load would have, without loading.
 pub(crate) fn fingerprint_of(plan: &NodePlan, spec: &LoadSpec, config: &Config) -> Hash {
     fingerprint(plan, config, FastPath::new(plan, spec, config).as_ref())
-}
-
-fn fingerprint(plan: &NodePlan, config: &Config, fast_path: Option<&FastPath>) -> Hash {
-    let fast_path = format!("{fast_path:?}").into_bytes();
-    let match_programs = sluice_plan::encode(&plan.filters.tables.programs);
-    Hash::of(&[bytemuck::bytes_of(config), &fast_path, &match_programs].concat())
 }

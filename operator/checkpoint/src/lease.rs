@@ -52,6 +52,8 @@ pub struct Lease {
     /// The `renewTime` that this holder wrote last.
     renewed_at: watch::Sender<Option<Timestamp>>,
     history: watch::Sender<History>,
+    /// Why the last renewal has failed.
+    renewal_error: watch::Sender<Option<String>>,
 }
 
 impl Lease {
@@ -64,6 +66,7 @@ impl Lease {
             has_waited: Arc::default(),
             renewed_at: watch::Sender::default(),
             history: watch::Sender::new(History::Continuous),
+            renewal_error: watch::Sender::default(),
         }
     }
 
@@ -160,7 +163,9 @@ impl Lease {
 
     /// Renews the Lease, and fails only if it has another holder. An operator keeps serving its nodes while the API server is down.
     pub async fn renew(&self) -> Result<(), Superseded> {
-        if let Err(error) = self.extend(DURATION_SECONDS).await {
+        let renewal = self.extend(DURATION_SECONDS).await;
+        self.renewal_error.send_replace(renewal.as_ref().err().map(|error| format!("{error:#}")));
+        if let Err(error) = renewal {
             if error.is::<Superseded>() {
                 return Err(Superseded);
             }
@@ -192,9 +197,11 @@ impl Lease {
     pub fn guard(&self, client: Client) -> Client {
         let valid_until = self.valid_until.subscribe();
         let namespace = client.default_namespace().to_owned();
+        let renewal_error = self.renewal_error.subscribe();
         let service = tower::service_fn(move |request: http::Request<Body>| {
             let client = client.clone();
             let mut valid_until = valid_until.clone();
+            let renewal_error = renewal_error.clone();
             async move {
                 if request.method().is_safe() {
                     return Ok(client.send(request).await?);
@@ -203,7 +210,10 @@ impl Lease {
                 let _ = timeout(RENEW_INTERVAL, valid_until.wait_for(|until| *until > Instant::now())).await;
                 tokio::select! {
                     biased;
-                    () = expiry(valid_until) => Err(BoxError::from(format!("this pod does not hold the Lease {NAME}"))),
+                    () = expiry(valid_until) => Err(BoxError::from(match &*renewal_error.borrow() {
+                        Some(cause) => format!("this pod cannot renew the Lease {NAME}: {cause}"),
+                        None => format!("this pod does not hold the Lease {NAME}"),
+                    })),
                     response = client.send(request) => Ok(response?),
                 }
             }

@@ -26,6 +26,7 @@ use crate::reading::Reading;
 use reflector::{ListProgress, reflect, reflect_with_relist};
 pub use reflector::{events, never};
 
+mod api_error;
 mod approvals;
 mod client;
 pub mod cni;

@@ -107,9 +107,12 @@ fn with_nodes(status: &FleetStatus, visibility: &Visibility, rule: AddressRule) 
         warning.reason == Reason::ShadowedByFilter
             && warning.rule.as_deref().unwrap_or("_default") == rule.rule
     });
+    // The rule of a filter with an invalid edit belongs to the last valid version.
+    let programmed =
+        if input.rejection.is_some() { nodes.running } else { nodes.programmed + nodes.partly_programmed };
     Some(AddressRule {
         shadowed: shadowed.map_or_default(|warning| warning.message.clone()),
-        programmed: nodes.programmed + nodes.partly_programmed,
+        programmed,
         desired: nodes.desired,
         ..rule
     })

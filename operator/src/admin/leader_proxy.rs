@@ -8,7 +8,7 @@ use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
     CaptureRequest, CheckTrafficRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest,
     JoinResponse, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
-    ListReplicasResponse, ListRequest, ListRevisionsResponse, ListServiceRatesResponse,
+    ListReplicasResponse, ListRequest, ListRevisionsResponse, ListRulesResponse, ListServiceRatesResponse,
     ListTrafficHistoryResponse, LookUpAddressesRequest, LookUpAddressesResponse, PauseMitigationsRequest,
     PauseMitigationsResponse, RateBansRequest, RateBansResponse, RecoverRequest, RecoverResponse,
     RevokeRequest, RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
@@ -113,6 +113,16 @@ impl Admin for LeaderProxy {
         match self.route(&mut request).await? {
             Target::Local => self.local.list_counters(request).await,
             Target::Leader(mut leader) => leader.list_counters(request).await,
+        }
+    }
+
+    async fn list_rules(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListRulesResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_rules(request).await,
+            Target::Leader(mut leader) => leader.list_rules(request).await,
         }
     }
 

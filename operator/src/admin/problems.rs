@@ -43,9 +43,11 @@ fn is_visible(subject: &Subject, visibility: &Visibility) -> bool {
             visibility.allows(&ObjectKey::new(Kind::XdpLoadBalancer, &key.namespace, ""))
         }
         // These concern the whole fleet. The statuses of filters name the failing nodes too.
-        Subject::Object(_) | Subject::ApiServer | Subject::Checkpoint | Subject::Source(_) => {
-            visibility.allows_all(Kind::XdpFilter)
-        }
+        Subject::Object(_)
+        | Subject::ApiServer
+        | Subject::Checkpoint
+        | Subject::Webhook(_)
+        | Subject::Source(_) => visibility.allows_all(Kind::XdpFilter),
     }
 }
 

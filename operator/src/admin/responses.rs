@@ -1,11 +1,12 @@
 //! Converts the fleet status into the admin API's protobuf responses.
 
+use std::cmp::Reverse;
+
 use sluice_crds::{BackendHealth, Kind, RolloutStatus};
-use sluice_flood::mitigation::MitigationPhase;
+use sluice_flood::mitigation::{Attack, MitigationPhase};
 use sluice_index::ObjectKey;
-use sluice_index::rollout::{Gate, Phase};
 use sluice_lint::Reason;
-use sluice_policy::Mode;
+use sluice_policy::{Mode, ProtectionMode};
 use sluice_proto::v1::{
     self, FailingNode, ListPoliciesResponse, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse,
 };
@@ -46,8 +47,19 @@ pub fn policies(fleet_status: &FleetStatus, visibility: &Visibility, name: &str)
     }
     if name.is_empty() {
         response.health = problems::of_fleet(fleet_status, visibility);
+        response.attacks = attacks(fleet_status, visibility);
     }
     response
+}
+
+/// Describes the attacks that are not over, those that pass first.
+fn attacks(fleet_status: &FleetStatus, visibility: &Visibility) -> Vec<String> {
+    let visible = fleet_status.objects.iter().filter(|(key, _)| visibility.allows(key));
+    let attacks = visible.filter_map(|(_, (input, _))| input.mitigation()?.certain_attack());
+    let mut current = Vec::from_iter(attacks.filter(|attack| !attack.is_over));
+    current.sort_by_key(|attack| (Reverse(attack.outcome()), &attack.id));
+    current.dedup_by_key(|attack| &attack.id);
+    current.into_iter().map(Attack::summary).collect()
 }
 
 /// Finds the object that the request names. Exactly one must match.
@@ -188,7 +200,7 @@ fn policy(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> PolicySt
         Detail::Protection(info) => {
             let paused = info.warning().map(|warning| format!("{}: {}", warning.reason, warning.message));
             PolicyStatus {
-                mode: info.mode.map_or_default(|mode| format!("{mode:?}")),
+                mode: info.mode.map_or_default(protection_mode_name).to_owned(),
                 active_mitigations: info.active_mitigations,
                 warnings: paused.into_iter().chain(common.warnings.iter().cloned()).collect(),
                 ..common
@@ -238,10 +250,18 @@ fn mode_name(mode: Mode) -> &'static str {
     }
 }
 
+fn protection_mode_name(mode: ProtectionMode) -> &'static str {
+    match mode {
+        ProtectionMode::Auto => "Auto",
+        ProtectionMode::Approve => "Approve",
+        ProtectionMode::Observe => "Observe",
+    }
+}
+
 fn rollout(info: &RolloutInfo) -> v1::RolloutStatus {
     let RolloutStatus { phase, wave, updated, total, message } = rollout_status(info);
     v1::RolloutStatus {
-        phase: format!("{phase:?}"),
+        phase: phase.to_string(),
         wave,
         updated,
         total,
@@ -249,7 +269,6 @@ fn rollout(info: &RolloutInfo) -> v1::RolloutStatus {
         generation: info.generation.unwrap_or_default(),
         deleted: info.generation.is_none(),
         hash: info.hash.clone().unwrap_or_default(),
-        halted_by_rejections: info.summary.phase == Phase::Halted(Gate::Rejects),
     }
 }
 

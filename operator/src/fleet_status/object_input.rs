@@ -388,11 +388,18 @@ fn rejection(
     active_generation: Option<i64>,
 ) -> Option<(String, String)> {
     let unplanned = fleet_plan.rejections.get(&entry.uid).cloned();
-    let invalid = (!entry.errors.is_empty()).then(|| (reason::INVALID.to_owned(), entry.errors.join("; ")));
+    let invalid =
+        (!entry.errors.is_empty()).then(|| (reason::INVALID.to_owned(), errors_text(&entry.errors)));
     if active_generation.is_some() {
         invalid.or(unplanned)
     } else {
         // No generation is active. The cause of that, such as a rejected address, takes precedence over validation errors.
         unplanned.or(invalid)
     }
+}
+
+/// Names the first errors. `kubectl sluice lint` prints them all.
+fn errors_text(errors: &[String]) -> String {
+    const MAX_NAMED: usize = 3;
+    sluice_policy::short_list(errors, MAX_NAMED, "; ")
 }

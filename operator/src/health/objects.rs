@@ -100,7 +100,7 @@ fn warnings(input: &StatusInput, counts: &NodeCounts, mut warn: impl FnMut(&str,
         warn(reason, &note.to_string());
     }
     for warning in input.warnings() {
-        let rule = warning.rule.as_ref().map_or_default(|rule| format!("rule {rule}: "));
+        let rule = warning.rule.as_ref().map_or_default(|rule| format!("{rule} "));
         warn(warning.reason.as_str(), &format!("{rule}{}", warning.message));
     }
     match &input.detail {

@@ -1,6 +1,7 @@
 //! The entries of the list of problems.
 
-use sluice_crds::Condition;
+pub use sluice_crds::ProblemState as State;
+use sluice_crds::{Condition, abridged};
 use sluice_index::{ObjectKey, ServiceKey};
 use sluice_proto::v1::HealthProblem;
 
@@ -24,7 +25,7 @@ impl Health {
             subject: subject.clone(),
             state,
             reason: reason.to_owned(),
-            message: message.to_owned(),
+            message: abridged(message).into_owned(),
         });
     }
 }
@@ -41,6 +42,8 @@ pub struct Problem {
 pub enum Subject {
     ApiServer,
     Checkpoint,
+    /// An entry of `notifications.webhooks`.
+    Webhook(String),
     /// A file, an unreadable object or a held deletion.
     Source(String),
     Object(ObjectKey),
@@ -53,6 +56,7 @@ impl Subject {
         match self {
             Subject::ApiServer => ["ApiServer", "", ""],
             Subject::Checkpoint => ["Checkpoint", "", ""],
+            Subject::Webhook(field) => ["Webhook", "", field],
             Subject::Source(place) => ["Source", "", place],
             Subject::Object(key) => [key.kind.name(), &key.namespace, &key.name],
             Subject::Service(key) => ["Service", &key.namespace, &key.name],
@@ -60,37 +64,9 @@ impl Subject {
     }
 }
 
-/// Selects a problem's alert. The worst comes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
-    Failed,
-    /// Nodes cannot enforce the object.
-    Rejected,
-    /// The operator cannot apply the object as written.
-    Invalid,
-    Warning,
-    /// The latest generation has not reached all nodes.
-    Pending,
-    /// Another problem in the list is the cause.
-    Secondary,
-}
-
-impl State {
-    pub fn name(self) -> &'static str {
-        match self {
-            State::Failed => "failed",
-            State::Rejected => "rejected",
-            State::Invalid => "invalid",
-            State::Warning => "warning",
-            State::Pending => "pending",
-            State::Secondary => "secondary",
-        }
-    }
-}
-
 impl From<Problem> for HealthProblem {
     fn from(Problem { subject, state, reason, message }: Problem) -> HealthProblem {
         let [kind, namespace, name] = subject.parts().map(str::to_owned);
-        HealthProblem { kind, namespace, name, reason, message, state: state.name().to_owned() }
+        HealthProblem { kind, namespace, name, reason, message, state: state.to_string() }
     }
 }

@@ -24,7 +24,7 @@ pub fn add(health: &mut Health, source: &Desired) {
                 let state = match why {
                     reason::PENDING => State::Pending,
                     // The load balancer's problem has the nodes' reason.
-                    reason::REJECTED => State::Secondary,
+                    reason::REJECTED | reason::EPOCH_AHEAD => State::Secondary,
                     _ => State::Failed,
                 };
                 health.add(&subject, state, why, message);

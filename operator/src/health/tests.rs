@@ -20,7 +20,7 @@ fn fleet(input: StatusInput, counts: NodeCounts) -> FleetStatus {
 }
 
 fn summary(problems: &[Problem]) -> String {
-    Vec::from_iter(problems.iter().map(|one| format!("{} {}", one.state.name(), one.reason))).join(", ")
+    Vec::from_iter(problems.iter().map(|one| format!("{} {}", one.state, one.reason))).join(", ")
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn each_problem_has_the_state_and_reason_of_its_cause() {
         (Detail::default(), counts(1, 0, 0, ""), "pending Pending"),
         (Detail::default(), NodeCounts::default(), "failed NoNodes"),
         (Detail::default(), counts(1, 1, 0, "InterfaceMissing"), "rejected InterfaceMissing"),
-        (Detail::default(), counts(0, 2, 0, "EpochAhead"), "secondary Rejected"),
+        (Detail::default(), counts(0, 2, 0, "EpochAhead"), "secondary EpochAhead"),
         (Detail::default(), counts(1, 0, 1, "Unreachable"), "secondary Unreachable"),
         (balancer(vec![]), counts(1, 0, 1, "Unreachable"), "secondary Unreachable"),
         (balancer(vec![]), counts(0, 0, 2, "Unreachable"), "failed Unreachable"),

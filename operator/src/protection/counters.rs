@@ -2,6 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use sluice_plan::Webhook;
+use tokio::sync::watch;
+
 #[derive(Debug, Default)]
 pub struct ProtectionCounters {
     pub samples_received: Counter,
@@ -18,6 +21,24 @@ pub struct ProtectionCounters {
     pub batches_skipped: Counter,
     pub webhooks_sent: Counter,
     pub webhooks_failed: Counter,
+    pub webhook_errors: WebhookErrors,
+}
+
+/// The webhooks whose last message was lost, each with the reason.
+#[derive(Debug, Default)]
+pub struct WebhookErrors(watch::Sender<Vec<(Webhook, String)>>);
+
+impl WebhookErrors {
+    pub fn record(&self, webhook: &Webhook, result: &Result<(), String>) {
+        self.0.send_modify(|errors| {
+            errors.retain(|(other, _)| other != webhook);
+            errors.extend(result.clone().err().map(|error| (webhook.clone(), error)));
+        });
+    }
+
+    pub fn of(&self, webhook: &Webhook) -> Option<String> {
+        self.0.borrow().iter().find(|(other, _)| other == webhook).map(|(_, error)| error.clone())
+    }
 }
 
 #[derive(Debug, Default)]

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use sluice_distribute::{Flows, SenderFlows};
-use sluice_flood::detect::{Fate, Reaction, Sample, Sender, reaction_after};
+use sluice_flood::detect::{Discard, Fate, Reaction, Sample, Sender, reaction_after};
 use sluice_proto::v1::{self, SampleNote};
-use sluice_sflow::FlowSample;
+use sluice_sflow::{FlowSample, Output};
 
 use super::counters::ProtectionCounters;
 use super::sample_limit::SampleLimit;
@@ -64,6 +64,11 @@ impl Intake {
             length: *length,
             rate: flow.rate,
             fate: if note.defended { Fate::Defended } else { Fate::of(flow.output, note.failsafe, &sender) },
+            discard: match flow.output {
+                Output::Discarded(reason) => Some(Discard { reason, counter: flow.header.acl }),
+                _ => None,
+            },
+            is_trickled: note.trickled,
             reaction: if note.defended {
                 reaction(note)
             } else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_distribute::{Flows, SenderFlows};
-use sluice_flood::detect::{Capacity, Finding, Sample, Sender, Sources};
+use sluice_flood::detect::{Capacity, Finding, Sample, Sender, Sources, Tally};
 use sluice_flood::mitigation::SourceWatch;
 use sluice_flood::monitor::{Monitor, Report, Watched};
 use sluice_flood::standby;
@@ -36,7 +36,11 @@ pub enum MonitorEvent {
         report: Box<standby::Report>,
     },
     /// Comes regularly while there is a protection.
-    Report(Report),
+    Report {
+        report: Report,
+        /// By protection uid.
+        tallies: BTreeMap<String, Tally>,
+    },
     /// The current sources of floods, by the name of their record.
     Sources(BTreeMap<String, Sources>),
 }
@@ -81,7 +85,8 @@ pub async fn run(
                 analyse_suspects(&mut monitor, &mut analyses, now);
             }
             _ = report.tick(), if is_watching => {
-                _ = events.try_send(MonitorEvent::Report(monitor.report()));
+                let tallies = monitor.take_tallies(monotonic_ms());
+                _ = events.try_send(MonitorEvent::Report { report: monitor.report(), tallies });
                 let current = sources.take(monitor.protections().map(|protection| &protection.settings), monotonic_ms());
                 if !current.is_empty() {
                     _ = events.try_send(MonitorEvent::Sources(current));

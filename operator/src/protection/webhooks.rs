@@ -1,4 +1,4 @@
-//! Posts the transitions of mitigations to the fleet's webhooks. A slow or failing webhook delays nothing but its own messages.
+//! Posts the transitions of mitigations and the outcomes of attacks to the fleet's webhooks. A slow or failing webhook delays nothing but its own messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,41 @@ const RETRIES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
 /// The number of prefixes, countries and autonomous systems that a chat message names.
 const SOURCES_IN_CHAT: usize = 3;
 
-type Message = (Arc<Mitigation>, Arc<Targets>);
+type Message = (News, Arc<Targets>);
+
+#[derive(Clone)]
+pub enum News {
+    /// The record has started, changed its phase or ended.
+    Transition(Arc<Mitigation>),
+    /// The record's attack has a new measured outcome.
+    Outcome(Arc<Mitigation>),
+}
+
+impl News {
+    fn record(&self) -> &Mitigation {
+        let (News::Transition(record) | News::Outcome(record)) = self;
+        record
+    }
+
+    pub fn text(&self) -> String {
+        match (self, &self.record().attack) {
+            (News::Outcome(_), Some(attack)) => attack.summary(),
+            _ => self.record().summary(),
+        }
+    }
+
+    fn event(&self) -> &'static str {
+        let News::Transition(record) = self else { return "changed" };
+        let is_first_revision = record.revision == 1;
+        match record.ended {
+            Some(_) => "ended",
+            // Receivers that page someone on `started` must not do that for a crowd.
+            None if record.is_in_doubt() => "surge",
+            None if is_first_revision && record.load_failure.is_none() && !record.is_overridden => "started",
+            None => "changed",
+        }
+    }
+}
 
 pub struct Webhooks {
     queues: Vec<(Webhook, mpsc::Sender<Message>)>,
@@ -37,7 +71,7 @@ impl Webhooks {
     }
 
     /// Queues one message for each of `webhooks`. `targets` are the addresses that they may have.
-    pub fn announce(&mut self, webhooks: &[Webhook], record: &Arc<Mitigation>, targets: &Arc<Targets>) {
+    pub fn announce(&mut self, webhooks: &[Webhook], news: News, targets: Arc<Targets>) {
         // The set keeps the tasks that have ended until they are joined.
         while self.tasks.try_join_next().is_some() {}
         if !self.queues.iter().map(|(webhook, _)| webhook).eq(webhooks) {
@@ -51,7 +85,7 @@ impl Webhooks {
         }
 
         for (_, queue) in &self.queues {
-            if queue.try_send((record.clone(), targets.clone())).is_err() {
+            if queue.try_send((news.clone(), targets.clone())).is_err() {
                 self.counters.webhooks_failed.add(1);
             }
         }
@@ -66,13 +100,15 @@ async fn deliver(
     counters: Arc<ProtectionCounters>,
 ) {
     let fetcher = Fetcher::default();
-    while let Some((record, targets)) = queue.recv().await {
-        match post(&fetcher, &webhook, &record, &targets).await {
+    while let Some((news, targets)) = queue.recv().await {
+        let result = post(&fetcher, &webhook, &news, &targets).await;
+        counters.webhook_errors.record(&webhook, &result);
+        match result {
             Ok(()) => counters.webhooks_sent.add(1),
             Err(error) => {
                 counters.webhooks_failed.add(1);
                 tracing::warn!(
-                    mitigation = record.name,
+                    mitigation = news.record().name,
                     "notifications.webhooks[{index}] was not notified: {error}"
                 );
             }
@@ -80,14 +116,9 @@ async fn deliver(
     }
 }
 
-async fn post(
-    fetcher: &Fetcher,
-    webhook: &Webhook,
-    record: &Mitigation,
-    targets: &Targets,
-) -> Result<(), String> {
+async fn post(fetcher: &Fetcher, webhook: &Webhook, news: &News, targets: &Targets) -> Result<(), String> {
     let url = webhook_url(webhook.url.as_deref(), webhook.url_from_env.as_deref())?;
-    let body = body(webhook.format, record).to_string();
+    let body = body(webhook.format, news).to_string();
     let mut pauses = RETRIES.into_iter();
     loop {
         let Err(error) = fetcher.post_json(&url, body.clone().into(), TIMEOUT, targets).await else {
@@ -107,22 +138,17 @@ async fn post(
     }
 }
 
-fn body(format: WebhookFormat, record: &Mitigation) -> Value {
-    let is_first_revision = record.revision == 1;
-    let event = match record.ended {
-        Some(_) => "ended",
-        // Receivers that page someone on `started` must not do that for a crowd.
-        None if record.is_in_doubt() => "surge",
-        None if is_first_revision && record.load_failure.is_none() && !record.is_overridden => "started",
-        None => "changed",
-    };
+fn body(format: WebhookFormat, news: &News) -> Value {
+    let record = news.record();
     match format {
         WebhookFormat::Json => {
-            json!({"event": event, "name": record.name, "text": record.summary(), "status": record_status(record)})
+            json!({"event": news.event(), "name": record.name, "text": news.text(), "status": record_status(record)})
         }
         WebhookFormat::Slack => {
-            let mut text = format!("Sluice, protection {}: {}", record.protection, record.summary());
-            if let Some(sources) = record_status(record).sources {
+            let mut text = format!("Sluice, protection {}: {}", record.protection, news.text());
+            if let Some(sources) = record_status(record).sources
+                && matches!(news, News::Transition(_))
+            {
                 for (label, line) in sources.lines(SOURCES_IN_CHAT) {
                     text += &format!("\n{label}: {line}");
                 }

@@ -27,7 +27,7 @@ use crate::protection::pause::Pause;
 use crate::protection::surges::Surges;
 use crate::protection::upstream::IndexedNetwork;
 use crate::protection::usual_rates::KeptRates;
-use crate::protection::webhooks::Webhooks;
+use crate::protection::webhooks::{News, Webhooks};
 use crate::protection::{node_warnings, switches};
 use crate::stored;
 
@@ -116,6 +116,7 @@ impl Mitigations {
         let protections = self.pause.apply(index.protections());
         let protections: Vec<&Protection> = protections.iter().collect();
         let find = |uid: &str| protections.iter().find(|protection| protection.object.uid == uid);
+        let mut have_thresholds_changed = false;
         match event {
             MonitorEvent::Found { protection_uid, mut finding } => {
                 finding.sources.locate(|address| status.addresses.origin(address));
@@ -135,14 +136,17 @@ impl Mitigations {
                     self.ledger.set_sources(&name, sources);
                 }
             }
-            MonitorEvent::Report(report) => {
-                let have_thresholds_changed = self.apply_report(report, &protections, index, status);
-                if have_thresholds_changed {
-                    return true;
+            MonitorEvent::Report { report, tallies } => {
+                for (uid, tally) in tallies {
+                    if let Some(protection) = find(&uid) {
+                        self.ledger.measure(protection, tally, &status.balancers, now());
+                    }
                 }
+                have_thresholds_changed = self.apply_report(report, &protections, index, status);
             }
         }
-        self.ledger.has_changes() || self.usual_rates.has_changed()
+        self.ledger.name_services(&status.balancers);
+        have_thresholds_changed || self.ledger.has_changes() || self.usual_rates.has_changed()
     }
 
     /// Returns true if the lowered thresholds or the divided capacities have changed.
@@ -284,7 +288,7 @@ impl Mitigations {
     /// # Errors
     /// The store failed, or this replica is no longer the leader.
     pub async fn committed(&mut self, leadership: &Leadership, index: &Index) -> Result<(), ProposeError> {
-        let Changes { mut names, transitions } = std::mem::take(&mut self.committing);
+        let Changes { mut names, transitions, outcomes } = std::mem::take(&mut self.committing);
         // The callers may have disconnected.
         for (reply, phase) in self.replies.drain(..) {
             _ = reply.send(Ok(phase));
@@ -294,14 +298,20 @@ impl Mitigations {
         }
 
         let fleet = &index.state().fleet;
+        let webhooks = &fleet.notifications.webhooks;
+        let targets = || Arc::new(Targets::new(fleet, index.own_addresses()));
         for record in transitions {
             if record.is_in_doubt() && !self.surges.is_news(&record, now()) {
                 tracing::info!(mitigation = record.name, phase = %record.shown_phase(), "{}", record.summary());
                 continue;
             }
             tracing::warn!(mitigation = record.name, phase = %record.shown_phase(), "{}", record.summary());
-            let targets = Arc::new(Targets::new(fleet, index.own_addresses()));
-            self.webhooks.announce(&fleet.notifications.webhooks, &record, &targets);
+            self.webhooks.announce(webhooks, News::Transition(record), targets());
+        }
+        for record in outcomes {
+            let news = News::Outcome(record.clone());
+            tracing::info!(mitigation = record.name, "{}", news.text());
+            self.webhooks.announce(webhooks, news, targets());
         }
 
         // The names that remain belong to forgotten records.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use kube::runtime::events::{Event, EventType};
-use sluice_flood::mitigation::{Mitigation, MitigationPhase};
+use sluice_flood::mitigation::{Mitigation, MitigationPhase, Outcome};
 use sluice_index::service_ports;
-use sluice_status::Detail;
+use sluice_status::{Detail, attack_reason, attack_status};
 
 use super::decide::Decision;
 use super::status::event;
@@ -22,8 +22,24 @@ pub struct Announced(BTreeSet<Announcement>);
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Announcement {
     service_uid: String,
-    record_uid: String,
-    phase: String,
+    fact: Fact,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Fact {
+    Phase { record_uid: String, phase: MitigationPhase },
+    Outcome { attack_id: String, outcome: Outcome },
+}
+
+impl Fact {
+    fn phase_of(record: &Mitigation) -> Fact {
+        Fact::Phase { record_uid: record.uid.clone(), phase: record.shown_phase() }
+    }
+
+    fn outcome_of(record: &Mitigation) -> Option<Fact> {
+        let attack = record.certain_attack()?;
+        Some(Fact::Outcome { attack_id: attack.id.clone(), outcome: attack.notified? })
+    }
 }
 
 /// Returns the active records of floods, without the requests to routers.
@@ -36,9 +52,8 @@ pub fn active(status: &FleetStatus) -> Vec<Arc<Mitigation>> {
 }
 
 pub fn have_same_phases(some: &[Arc<Mitigation>], others: &[Arc<Mitigation>]) -> bool {
-    let phases = some.iter().map(|record| (&record.uid, record.shown_phase()));
-    let other_phases = others.iter().map(|record| (&record.uid, record.shown_phase()));
-    phases.eq(other_phases)
+    let facts = |record: &Arc<Mitigation>| (Fact::phase_of(record), Fact::outcome_of(record));
+    some.iter().map(facts).eq(others.iter().map(facts))
 }
 
 impl Announced {
@@ -52,15 +67,17 @@ impl Announced {
         let mut events = Vec::new();
         for Decision { service, reserved, .. } in services {
             for record in records.iter().filter(|record| concerns(record, service, reserved)) {
-                let key = Announcement {
-                    service_uid: service.uid().unwrap_or_default(),
-                    record_uid: record.uid.clone(),
-                    phase: record.shown_phase().to_string(),
-                };
-                if !before.contains(&key) {
-                    events.push((*service, event_of(record)));
+                let facts = [
+                    (Some(Fact::phase_of(record)), Some(event_of(record))),
+                    (Fact::outcome_of(record), event_of_attack(record)),
+                ];
+                for (fact, event) in facts.into_iter().filter_map(|(fact, event)| fact.zip(event)) {
+                    let key = Announcement { service_uid: service.uid().unwrap_or_default(), fact };
+                    if !before.contains(&key) && !self.0.contains(&key) {
+                        events.push((*service, event));
+                    }
+                    self.0.insert(key);
                 }
-                self.0.insert(key);
             }
         }
         events
@@ -82,8 +99,15 @@ fn concerns(record: &Mitigation, service: &Service, addresses: &[IpAddr]) -> boo
 fn event_of(record: &Mitigation) -> Event {
     let (type_, reason) = match record.shown_phase() {
         _ if record.is_in_doubt() => (EventType::Normal, "UnusualTraffic"),
-        MitigationPhase::Enforced if record.limit.is_some() => (EventType::Warning, "OverCapacity"),
+        MitigationPhase::Enforced if record.is_overload() => (EventType::Warning, "OverCapacity"),
         _ => (EventType::Warning, "Flood"),
     };
     event(type_, reason, format!("XdpMitigation {}: {}", record.name, record.summary()))
+}
+
+/// Returns `None` unless the record's attack has a measured outcome.
+fn event_of_attack(record: &Mitigation) -> Option<Event> {
+    let attack = record.certain_attack()?;
+    let type_ = if attack.outcome()? == Outcome::Stopped { EventType::Normal } else { EventType::Warning };
+    Some(event(type_, &attack_reason(attack_status(attack).state?), attack.summary()))
 }

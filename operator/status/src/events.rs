@@ -2,8 +2,11 @@
 
 pub(crate) mod queue;
 
+use serde::Deserialize;
 use serde_json::Value;
-use sluice_crds::{Kind, condition_type, reason};
+use sluice_crds::{
+    AttackState, AttackStatus, Kind, MitigationPhase, XdpMitigationStatus, condition_type, reason,
+};
 use sluice_index::{ObjectKey, ServiceKey};
 
 use crate::nodes::node::{DriftOnNode, NodeState};
@@ -58,27 +61,42 @@ impl<'a> EventBuilder<'a> {
         self.events
     }
 
-    /// Reports each new phase, and nodes that cannot load the rules.
+    /// Reports each new phase, each new state of the attack, and nodes that cannot load the rules.
     fn add_for_mitigation(&mut self, before: &Value, after: &Value) {
-        let phase = string_field(after, "phase");
-        if before["phase"] != phase {
-            let peak = &after["peak"]["packetsPerSecond"];
-            let flood = format!(
-                "{} to {}, peak {peak} packets/s",
-                string_field(after, "vector"),
-                string_field(after, "target")
-            );
-            let note = match after["message"].as_str() {
-                Some(message) => format!("{flood}; {message}"),
-                None => flood,
-            };
-            let reason = if after["lifted"] == true { "Lifted" } else { phase };
-            let is_warning = !["Expired", "Rejected", "Doubtful"].contains(&reason);
-            self.add(is_warning, reason, "Mitigate", note);
+        let before_status = XdpMitigationStatus::deserialize(before).ok();
+        let Ok(status) = XdpMitigationStatus::deserialize(after) else { return };
+        if before_status.as_ref().is_none_or(|before| before.phase != status.phase) {
+            self.add_for_phase(&status);
+        }
+        // All mitigations of an attack have the same description, so only the first one reports it.
+        let state_before = before_status.and_then(|before| before.attack?.state);
+        if let Some(AttackStatus { id, state: Some(state), summary: Some(summary), .. }) = status.attack
+            && id == self.object.name
+            && state_before != Some(state)
+        {
+            let is_warning = matches!(state, AttackState::PartlyStopped | AttackState::Passing);
+            self.add(is_warning, &attack_reason(state), "Measure", summary);
         }
         if Condition::of(after, condition_type::STALLED).status == "True" {
             self.add_for_conditions(before, after);
         }
+    }
+
+    fn add_for_phase(&mut self, status: &XdpMitigationStatus) {
+        let XdpMitigationStatus { phase, vector, target, peak, .. } = status;
+        let ports = status.ports.as_ref().map_or_default(|ports| format!(" ({ports})"));
+        let service = status.service.as_ref().map_or_default(|service| format!("{service} at "));
+        let message = status.message.as_ref().map_or_default(|message| format!("; {message}"));
+        let note = format!(
+            "{vector}{ports} to {service}{target}, peak {} packets/s{message}",
+            peak.packets_per_second
+        );
+        if status.lifted {
+            return self.add_warning("Lifted", "Mitigate", note);
+        }
+        let is_harmless =
+            matches!(phase, MitigationPhase::Expired | MitigationPhase::Rejected | MitigationPhase::Doubtful);
+        self.add(!is_harmless, &phase.to_string(), "Mitigate", note);
     }
 
     /// Returns the events for new drift on a node. `reported_count` gives the count that was already reported for each kind.
@@ -269,6 +287,11 @@ impl Cause<'_> {
         };
         Cause { reason: stalled.reason, generation: status["observedGeneration"].as_i64(), detail }
     }
+}
+
+/// Returns the reason of the Event for an attack's new state.
+pub fn attack_reason(state: AttackState) -> String {
+    format!("Attack{}", state.name())
 }
 
 /// Returns the reason and the note of the Event for a VIP's new node.

@@ -2,13 +2,15 @@
 
 use sluice_admit::export_mined_match;
 use sluice_crds::{
-    AttackStatus, Capacity, DroppedSummary, FieldShare, FloodSources, HeavySource,
+    AttackState, AttackStatus, Capacity, DroppedSummary, FieldShare, FloodSources, HeavySource,
     MitigationPhase as ApiPhase, MitigationRule, NodeReactions, SourceShare, TrafficRate, UpstreamStatus,
     XdpMitigationStatus,
 };
 use sluice_flood::detect::{Group, Rate, Sources};
 use sluice_flood::mine::{Evidence, FieldEvidence, ReactionCounts};
-use sluice_flood::mitigation::{Escalation, Mitigation, MitigationPhase, Route};
+use sluice_flood::mitigation::{
+    Attack, Escalation, Mitigation, MitigationPhase, Outcome, Route, kind_names, port_names,
+};
 use sluice_plan::Load;
 
 /// Returns the status without the parts that nodes report.
@@ -29,6 +31,9 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
     XdpMitigationStatus {
         protection: record.protection.clone(),
         target: record.target.to_string(),
+        service: record.service.clone(),
+        ports: joined(port_names(&record.vectors)),
+        dropped_by: record.dropper_text(),
         vector: record.vector(),
         phase: phase(record.shown_phase()),
         message: record.status_message().map(str::to_owned).or_else(|| limit_message(record)),
@@ -46,13 +51,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         started_at: rfc3339(record.started),
         ended_at: record.ended.map(rfc3339),
         peak: traffic_rate(record.peak),
-        attack: record.certain_attack().map(|attack| AttackStatus {
-            id: attack.id.clone(),
-            target: attack.target.to_string(),
-            started_at: rfc3339(attack.began),
-            ended_at: attack.is_over.then(|| rfc3339(attack.last_seen)),
-            peak: traffic_rate(attack.peak),
-        }),
+        attack: record.certain_attack().map(attack_status),
         usual: traffic_rate(record.usual),
         sources: (!record.sources.is_empty()).then(|| sources(&record.sources)),
         rules: rules(record),
@@ -63,6 +62,36 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         nodes: None,
         conditions: Vec::new(),
     }
+}
+
+pub fn attack_status(attack: &Attack) -> AttackStatus {
+    let state = match attack.outcome() {
+        _ if attack.is_over => Some(AttackState::Over),
+        Some(Outcome::Stopped) => Some(AttackState::Stopped),
+        Some(Outcome::PartlyStopped) => Some(AttackState::PartlyStopped),
+        Some(Outcome::Passing) => Some(AttackState::Passing),
+        None => None,
+    };
+    let throughput = attack.measurement.map(|measurement| measurement.throughput);
+    AttackStatus {
+        id: attack.id.clone(),
+        target: attack.target.to_string(),
+        started_at: rfc3339(attack.began),
+        ended_at: attack.is_over.then(|| rfc3339(attack.last_seen)),
+        peak: traffic_rate(attack.peak),
+        state,
+        service: attack.service.clone(),
+        kinds: joined(kind_names(&attack.vectors)),
+        ports: joined(port_names(&attack.vectors)),
+        arriving: throughput.map(|throughput| traffic_rate(throughput.arriving)),
+        passing: throughput.map(|throughput| traffic_rate(throughput.passing)),
+        advice: attack.advice.clone(),
+        summary: Some(attack.summary()),
+    }
+}
+
+fn joined(names: Vec<String>) -> Option<String> {
+    (!names.is_empty()).then(|| names.join(","))
 }
 
 /// Says how a user can enforce or lower a limit that no policy states.

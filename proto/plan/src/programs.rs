@@ -59,7 +59,7 @@ pub struct EntryChecks {
 }
 
 /// Holds if the result of a program has all of the bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Hash)]
 pub struct Check {
     pub program: u16,
     pub bits: u64,

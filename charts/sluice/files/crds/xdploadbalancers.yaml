@@ -33,8 +33,13 @@ spec:
       type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
-      priority: 1
       type: string
+    - jsonPath: .metadata.generation
+      name: Generation
+      type: integer
+    - jsonPath: .status.observedGeneration
+      name: Observed
+      type: integer
     - jsonPath: .status.hash
       name: Hash
       priority: 1

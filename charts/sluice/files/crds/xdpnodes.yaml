@@ -27,7 +27,6 @@ spec:
       type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
-      priority: 1
       type: string
     - jsonPath: .status.nics[*].name
       name: Nics

@@ -282,8 +282,8 @@ groups:
     labels: {severity: info}
     annotations:
       summary: >-
-        XdpProtection {{ $labels.protection }} drops an attack{{ if $labels.target }} on {{ $labels.target }},
-        with a peak of {{ $value | humanize }} packets/s{{ end }}
+        XdpProtection {{ $labels.protection }} {{ if $labels.target }}drops an attack on {{ $labels.target }},
+        with a peak of {{ $value | humanize }} packets/s{{ else }}limits traffic that exceeds a capacity{{ end }}
       runbook_url: docs/operations/alerts.md#sluicefloodmitigated
       description: >-
         Nodes drop a flood, and each mitigation ends by itself after its flood does. Run "kubectl sluice mitigations" to list them. If

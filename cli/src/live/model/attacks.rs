@@ -14,76 +14,79 @@ use crate::mitigations::state::Dropping;
 
 const MAX_ENDED: usize = 5;
 
-/// Selects the mitigations that the view shows as one attack.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum GroupKey {
-    /// The attack's id.
-    Attack(String),
-    /// The position of a mitigation that names no attack.
-    Single(usize),
+pub struct Floods {
+    /// The active attacks, the largest first, and then the latest ones that have ended.
+    pub attacks: Vec<Attack>,
+    pub overloads: Vec<Attack>,
+    /// Set if this CLI cannot read a mitigation, so that an attack is never hidden silently.
+    pub notice: Option<Notice>,
 }
 
-/// Returns the active attacks, the largest first, and then the latest ones that have ended. Also returns a notice if this CLI
-/// cannot read a mitigation, so that an attack is never hidden silently.
-pub fn list(mitigations: &[Mitigation], counters: &Counters) -> (Vec<Attack>, Option<Notice>) {
-    let mut groups = BTreeMap::<GroupKey, Vec<XdpMitigation>>::new();
+pub fn list(mitigations: &[Mitigation], counters: &Counters) -> Floods {
+    let mut groups = BTreeMap::<String, (AttackStatus, Vec<Attack>)>::new();
+    let mut overloads = Vec::new();
     let mut unreadable = 0;
-    for (position, mitigation) in mitigations.iter().enumerate() {
+    for mitigation in mitigations {
         let Ok(object) = serde_json::from_str::<XdpMitigation>(&mitigation.object) else {
             unreadable += 1;
             continue;
         };
-        let key = match attack_status(&object) {
-            Some(attack) => GroupKey::Attack(attack.id),
-            None => GroupKey::Single(position),
-        };
-        groups.entry(key).or_default().push(object);
+        let description = object.status.as_ref().and_then(|status| status.attack.clone());
+        let part = attack(object, counters);
+        match description {
+            Some(description) => {
+                let (_, parts) = groups.entry(description.id.clone()).or_insert((description, Vec::new()));
+                parts.push(part);
+            }
+            None if part.ended_ms.is_none() => overloads.push(part),
+            None => {}
+        }
     }
-
-    let attacks: Vec<_> = groups.into_values().filter_map(|group| merged(group, counters)).collect();
     let notice = (unreadable > 0).then(|| Notice {
         part: Part::Attacks,
         cause: Cause::Failed,
         message: format!("cannot read {unreadable} of the mitigations: upgrade kubectl-sluice"),
     });
 
-    let (mut active, mut ended): (Vec<_>, Vec<_>) =
-        attacks.into_iter().partition(|attack| attack.ended_ms.is_none());
-    active.sort_by_key(|attack| Reverse(attack.peak.packets_per_second));
+    let attacks = groups.into_values().filter_map(|(description, parts)| merged(description, parts));
+    let (mut attacks, mut ended): (Vec<_>, Vec<_>) = attacks.partition(|attack| attack.ended_ms.is_none());
+    attacks.sort_by_key(|attack| Reverse(attack.peak.packets_per_second));
     ended.sort_by_key(|attack| Reverse(attack.ended_ms));
-    active.extend(ended.into_iter().take(MAX_ENDED));
-    (active, notice)
+    attacks.extend(ended.into_iter().take(MAX_ENDED));
+    Floods { attacks, overloads, notice }
 }
 
-fn attack_status(object: &XdpMitigation) -> Option<AttackStatus> {
-    object.status.as_ref()?.attack.clone()
-}
-
-/// Shows the mitigations of one attack as one. While any is active, the ended ones add only their names.
-fn merged(group: Vec<XdpMitigation>, counters: &Counters) -> Option<Attack> {
-    let overall = attack_status(group.first()?);
-    let mut parts = Vec::from_iter(group.into_iter().map(|object| attack(object, counters)));
-    // A mitigation that names no attack is alone in its group.
-    let Some(overall) = overall else { return parts.pop() };
+/// Adds the mitigations' rules to the leader's description. While any mitigation is active, the ended ones add only their names.
+fn merged(description: AttackStatus, mut parts: Vec<Attack>) -> Option<Attack> {
     let mitigations = parts.iter().map(|part| part.name.clone()).collect();
-    let is_active = parts.iter().any(|part| part.ended_ms.is_none());
-    if is_active {
+    if parts.iter().any(|part| part.ended_ms.is_none()) {
         parts.retain(|part| part.ended_ms.is_none());
     }
 
     // A mitigation that awaits approval is the most urgent, and then the one that drops on the fewest nodes.
     let urgency = |part: &&Attack| (part.phase == MitigationPhase::AwaitingApproval, part.dropping as u8);
     let most_urgent = parts.iter().max_by_key(urgency)?.clone();
-    let ended_ms =
-        if is_active { None } else { overall.ended_at.as_deref().and_then(unix_ms).or(most_urgent.ended_ms) };
+    let counted_pps = parts.iter().filter_map(|part| part.matched_pps).reduce(|a, b| a + b);
+    let dropped_pps = description.arriving.zip(description.passing).map(|(arriving, passing)| {
+        arriving.packets_per_second.saturating_sub(passing.packets_per_second) as f64
+    });
+    let is_enforced = most_urgent.phase == MitigationPhase::Enforced;
     Some(Attack {
         mitigations,
-        target: overall.target,
+        target: description.target,
+        service: description.service,
+        ports: description.ports,
         vector: vectors(parts.iter().map(|part| &*part.vector)),
-        started_ms: unix_ms(&overall.started_at),
-        ended_ms,
-        peak: overall.peak,
-        matched_pps: parts.iter().filter_map(|part| part.matched_pps).reduce(|a, b| a + b),
+        kinds: description.kinds,
+        state: description.state,
+        arriving: description.arriving,
+        passing: description.passing,
+        advice: description.advice,
+        dropped_by: parts.iter().find_map(|part| part.dropped_by.clone()),
+        started_ms: unix_ms(&description.started_at),
+        ended_ms: description.ended_at.as_deref().and_then(unix_ms).or(most_urgent.ended_ms),
+        peak: description.peak,
+        matched_pps: if is_enforced { dropped_pps.or(counted_pps) } else { counted_pps },
         patterns: parts.into_iter().flat_map(|part| part.patterns).collect(),
         ..most_urgent
     })
@@ -100,19 +103,28 @@ fn attack(object: XdpMitigation, counters: &Counters) -> Attack {
     });
 
     let matched_pps = matched.filter_map(|(_, counter)| counter.pps).reduce(|a, b| a + b);
+    let armed = (!status.armed_by.is_empty()).then(|| format!("{} armed", status.armed_by.len()));
     Attack {
         mitigations: vec![name.clone()],
         name,
         dropping: Dropping::of(&status),
         target: status.target,
+        service: status.service,
+        ports: status.ports,
         vector: status.vector,
+        kinds: None,
+        state: None,
+        arriving: None,
+        passing: None,
+        advice: None,
+        dropped_by: status.dropped_by,
         phase: status.phase,
         message: status.message,
         started_ms: unix_ms(&status.started_at),
         ended_ms: status.ended_at.as_deref().and_then(unix_ms),
         peak: status.peak,
         usual: status.usual,
-        nodes: status.nodes.map(|nodes| nodes.summary),
+        nodes: status.nodes.map(|nodes| nodes.summary).or(armed),
         matched_pps,
         patterns: status.rules,
         sources: status.sources,

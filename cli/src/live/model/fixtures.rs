@@ -84,6 +84,7 @@ pub fn mitigation(name: &str, ended_at: Option<&str>) -> Mitigation {
     let status = XdpMitigationStatus {
         phase: if ended_at.is_some() { MitigationPhase::Expired } else { MitigationPhase::Enforced },
         ended_at: ended_at.map(str::to_owned),
+        attack: Some(sluice_crds::AttackStatus { id: name.to_owned(), ..Default::default() }),
         ..XdpMitigationStatus::default()
     };
     let object = json!({

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use sluice_crds::Kind;
-use sluice_proto::v1::{HealthProblem, PolicyStatus};
+use sluice_crds::{Kind, RolloutPhase};
+use sluice_proto::v1::{ListPoliciesResponse, PolicyStatus};
 
 use super::optional_rate::add;
 use super::rates::{Counter, CounterKey, Counters, qualified_name};
 use crate::counter_name;
 use crate::health;
+use crate::health::causes::Severity;
 use crate::live::view::{Backend, Balancer, Policy, Rollout, Rule, RuleSample};
+use crate::rollout::state::phase_of;
 
 const MAX_RULES: usize = 100;
 
@@ -22,14 +24,16 @@ pub fn list(policies: &[PolicyStatus]) -> Vec<Policy> {
 }
 
 /// Omits pending changes, which the policies' rows show and which every edit causes.
-pub fn other_problems(problems: &[HealthProblem]) -> Vec<String> {
-    let shown = health::causes(problems)
-        .filter(|problem| problem.state != "pending" && !health::is_of_source(problem));
-    shown.map(health::line).collect()
+pub fn other_problems(response: &ListPoliciesResponse) -> Vec<String> {
+    let causes = health::causes::of(response);
+    let shown = causes
+        .iter()
+        .filter(|cause| cause.severity != Severity::Waiting && !health::is_unapplied_source(cause));
+    shown.map(health::cause_line).collect()
 }
 
 fn policy(status: &PolicyStatus) -> Policy {
-    let unfinished = status.rollout.clone().filter(|rollout| rollout.phase != "Done");
+    let unfinished = status.rollout.clone().filter(|rollout| phase_of(rollout) != RolloutPhase::Done);
     Policy {
         kind: status.kind.clone(),
         name: qualified_name(&status.namespace, &status.name),
@@ -40,7 +44,7 @@ fn policy(status: &PolicyStatus) -> Policy {
         programmed: status.programmed,
         desired: status.desired,
         rollout: unfinished.map(|rollout| Rollout {
-            phase: rollout.phase,
+            phase: phase_of(&rollout),
             wave: rollout.wave,
             updated: rollout.updated,
             total: rollout.total,

@@ -18,13 +18,19 @@ use crate::live::view::{RuleSample, Source, Sources};
 pub const WINDOW_MS: i64 = 10_000;
 /// Limits the memory for a large fleet. The window is shorter while this limit applies.
 const MAX_SAMPLES: usize = 20_000;
+/// The number of earlier sources that are kept.
+const MAX_EARLIER: usize = 200;
 pub const MAX_SOURCES: usize = 50;
 pub const MAX_RULE_SAMPLES: usize = 8;
 /// In a flood from random addresses, every sample has another source, and its share says nothing about that source.
 pub const MIN_SAMPLES_FOR_ESTIMATE: usize = 3;
 
 #[derive(Default)]
-pub struct Samples(VecDeque<Sample>);
+pub struct Samples {
+    current: VecDeque<Sample>,
+    /// The last sample of each source that has left the window, the oldest first.
+    earlier: VecDeque<Sample>,
+}
 
 struct Sample {
     received_ms: i64,
@@ -43,10 +49,10 @@ impl Samples {
             let Some(sample) = drop.sample else { continue };
             let Some(source) = source_address(&sample.packet) else { continue };
             let policy = qualified_name(&drop.namespace, &drop.policy);
-            if self.0.len() == MAX_SAMPLES {
-                self.0.pop_front();
+            if self.current.len() == MAX_SAMPLES {
+                self.current.pop_front();
             }
-            self.0.push_back(Sample {
+            self.current.push_back(Sample {
                 received_ms: now_ms,
                 node: batch.node.clone(),
                 counter: CounterKey {
@@ -63,13 +69,23 @@ impl Samples {
         }
     }
 
-    pub fn expire(&mut self, now_ms: i64) {
-        self.0.retain(|sample| (now_ms - WINDOW_MS..=now_ms).contains(&sample.received_ms));
+    /// Ends the window at `now_ms`, and forgets the earlier sources from before `oldest_ms`.
+    pub fn expire(&mut self, now_ms: i64, oldest_ms: i64) {
+        let is_outside = |sample: &mut Sample| !(now_ms - WINDOW_MS..=now_ms).contains(&sample.received_ms);
+        while let Some(sample) = self.current.pop_front_if(is_outside) {
+            self.earlier.push_back(sample);
+        }
+        let mut seen: HashSet<IpAddr> = self.current.iter().map(|sample| sample.source).collect();
+        let newest_first = std::mem::take(&mut self.earlier).into_iter().rev();
+        let distinct = newest_first.filter(|sample| sample.received_ms >= oldest_ms && seen.insert(sample.source));
+        for sample in distinct.take(MAX_EARLIER) {
+            self.earlier.push_front(sample);
+        }
     }
 
     /// Returns the nodes that have sent a sample after this time.
     pub fn nodes_since(&self, time_ms: i64) -> HashSet<&str> {
-        self.0
+        self.current
             .iter()
             .filter(|sample| sample.received_ms > time_ms)
             .map(|sample| sample.node.as_str())
@@ -77,7 +93,7 @@ impl Samples {
     }
 
     pub fn latest_of(&self, counter: &CounterKey) -> Vec<RuleSample> {
-        let of_counter = self.0.iter().rev().filter(|sample| sample.counter == *counter);
+        let of_counter = self.current.iter().rev().filter(|sample| sample.counter == *counter);
         let shown = of_counter.take(MAX_RULE_SAMPLES).map(|sample| RuleSample {
             time_ms: sample.received_ms,
             node: sample.node.clone(),
@@ -88,17 +104,36 @@ impl Samples {
 
     pub fn top(&self, rates: &Rates) -> Sources {
         let mut weight_by_counter = BTreeMap::<_, f64>::new();
-        for sample in &self.0 {
+        for sample in &self.current {
             *weight_by_counter.entry((&sample.node, &sample.counter)).or_default() += sample.weight;
         }
         let estimate_pps = |sample: &Sample| {
             let total = *weight_by_counter.get(&(&sample.node, &sample.counter))?;
             Some(rates.pps(&sample.node, &sample.counter)? * sample.weight / total)
         };
-        let rated: Vec<_> = self.0.iter().map(|sample| (sample, estimate_pps(sample))).collect();
+        let rated: Vec<_> = self.current.iter().map(|sample| (sample, estimate_pps(sample))).collect();
         let (distinct, addresses) = rank(&rated, |address| address);
         let (_, networks) = rank(&rated, network_of);
-        Sources { samples: self.0.len(), distinct, addresses, networks }
+        let earlier = self.earlier.iter().rev().map(|sample| sample.describe(&sample.source)).collect();
+        Sources { samples: self.current.len(), distinct, addresses, networks, earlier }
+    }
+}
+
+impl Sample {
+    /// Describes a source whose latest sample this is, without any counts.
+    fn describe(&self, source: &impl ToString) -> Source {
+        Source {
+            source: source.to_string(),
+            origin: None,
+            samples: 0,
+            estimated_pps: None,
+            policy: self.counter.policy.clone(),
+            rule: self.counter.rule.clone(),
+            reason: None,
+            audited: self.counter.verdict == "audited",
+            packet: summary(&self.packet, self.length),
+            time_ms: self.received_ms,
+        }
     }
 }
 
@@ -131,14 +166,9 @@ where
     });
 
     let largest = groups.iter().take(MAX_SOURCES).map(|(key, group)| Source {
-        source: key.to_string(),
-        origin: None,
         samples: group.samples,
         estimated_pps: estimate(group),
-        policy: group.latest.counter.policy.clone(),
-        rule: group.latest.counter.rule.clone(),
-        audited: group.latest.counter.verdict == "audited",
-        packet: summary(&group.latest.packet, group.latest.length),
+        ..group.latest.describe(key)
     });
     (groups.len(), largest.collect())
 }

@@ -261,3 +261,25 @@ fn sources_and_their_networks_have_the_origins_that_came_with_their_samples() {
         assert_eq!(origins, [Some("NL, AS64500".to_owned()), None]);
     }
 }
+
+#[test]
+fn a_blocked_source_stays_listed_with_its_reason() {
+    let mut model = Model::default();
+    let mut batch = samples("blocked", ["198.51.100.7".to_owned()]);
+    batch.drops[0].policy = sluice_policy::BLOCK_LIST.to_owned();
+    model.add_drops(1_000, batch);
+    model.samples.expire(1_000, 0);
+    let [address] = &model.blocked_without_reason()[..] else { panic!("one address needs a lookup") };
+    let listing = sluice_proto::v1::AddressListing { comment: "scans".to_owned(), ..Default::default() };
+    model.add_address_report(address.clone(), AddressReport { listings: vec![listing], ..Default::default() });
+    assert!(model.blocked_without_reason().is_empty());
+
+    model.samples.expire(600_000, 0);
+    let sources = model.view().sources;
+    assert!(sources.addresses.is_empty());
+    assert_eq!(sources.earlier[0].source, "198.51.100.7");
+    assert_eq!(sources.earlier[0].reason.as_deref(), Some("scans"));
+
+    model.samples.expire(1_000_000, 100_000);
+    assert!(model.view().sources.earlier.is_empty());
+}

@@ -3,7 +3,7 @@
 import { drawChart } from "./chart.js";
 import { clock, fill, pill } from "./dom.js";
 import { hasHeldText } from "./patch.js";
-import { activeAttacks, attackCard, banner, banners, tiles } from "./summary.js";
+import { activeAttacks, attackCard, banner, banners, overloadCard, tiles } from "./summary.js";
 import * as tables from "./tables.js";
 
 const POLL_MS = 1000;
@@ -108,7 +108,8 @@ function renderView(isStale) {
   const attacks = activeAttacks(view);
   document.title = pageTitle(isStale, attacks.length);
   fill("tiles", tiles(view));
-  fill("attacks", attacks.map((attack) => attackCard(attack, view.operator.answeredMs)));
+  const nowMs = view.operator.answeredMs;
+  fill("attacks", attacks.map((attack) => attackCard(attack, nowMs)), view.overloads.map((overload) => overloadCard(overload, nowMs)));
 
   const filter = control("filter").value.trim().toLowerCase();
   const { samples, distinct } = view.sources;

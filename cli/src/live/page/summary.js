@@ -6,24 +6,17 @@ const PART_NAMES = { policies: "Policies", nodes: "Nodes", counters: "Counters",
 const MAX_PROBLEMS = 3;
 const UNKNOWN_TILE = { value: "–", note: "unknown" };
 const CAUSES = { failed: "out of date", late: "incomplete" };
-// The phase Enforced only means that nodes should load the rules.
-const ENFORCED = {
-  everywhere: ["Dropping", "good"],
-  partly: ["Dropping on some nodes", "warn"],
-  nowhere: ["No node drops it", "bad"],
+const STATES = {
+  Stopped: ["Stopped", "good"],
+  PartlyStopped: ["Partly stopped", "warn"],
+  Passing: ["Passing", "bad"],
 };
-const ANNOUNCED = {
-  everywhere: ["Announced to routers", "good"],
-  partly: ["Announced to some routers", "warn"],
-  nowhere: ["No router has it", "bad"],
-};
-const BY_REACH = { Enforced: ENFORCED, Announced: ANNOUNCED };
-const PHASES = {
+const MEASURING = ["Measuring", "plain"];
+const OVERLOAD_PHASES = {
+  Enforced: ["Above its capacity", "warn"],
   AwaitingApproval: ["Awaiting approval", "warn"],
   Observed: ["Observing only", "warn"],
   Doubtful: ["May be real clients", "warn"],
-  Unmitigated: ["Not mitigated", "bad"],
-  Rejected: ["Rejected", "bad"],
 };
 
 export function activeAttacks(view) {
@@ -73,10 +66,11 @@ export function tiles(view) {
 
 function attackTile(view) {
   const attacks = activeAttacks(view);
-  if (attacks.length === 0) return { value: 0, note: "none detected" };
-  const notDropped = count(attacks, (attack) => attack.dropping !== "everywhere");
-  const note = notDropped > 0 ? `${notDropped} not fully dropped` : "rules are enforced";
-  return { value: attacks.length, note, tone: "bad" };
+  if (attacks.length === 0) return { value: 0, note: view.overloads.length > 0 ? "unusual traffic" : "none detected" };
+  const passing = count(attacks, (attack) => attack.state === "Passing" || attack.state === "PartlyStopped");
+  if (passing > 0) return { value: attacks.length, note: `${passing} not stopped`, tone: "bad" };
+  const isMeasured = attacks.every((attack) => attack.state != null);
+  return { value: attacks.length, note: isMeasured ? "all stopped" : "measuring", tone: "warn" };
 }
 
 function receivedTile(view) {
@@ -129,23 +123,43 @@ function countSuffix(number, noun) {
 }
 
 export function attackCard(attack, nowMs) {
-  const [phase, tone] = BY_REACH[attack.phase]?.[attack.dropping] ?? PHASES[attack.phase] ?? [attack.phase, "plain"];
-  const fact = (name, value) => el("div", el("dt", name), el("dd", value));
-  const command = attack.phase === "AwaitingApproval" ? "approve" : "describe";
-  const card = el(`section.attack.${tone}`,
-    el("header", el("h2", attack.vector, el("span.muted", " on "), attack.target), pill(phase, tone)),
+  const rates = [fact("Arriving", trafficRate(attack.arriving)), fact("Passing", trafficRate(attack.passing))];
+  return card(attack, STATES[attack.state] ?? MEASURING, rates, nowMs);
+}
+
+// Shows traffic that may come from real clients.
+export function overloadCard(overload, nowMs) {
+  const usual = overload.usual.packetsPerSecond > 0 && fact("Usual", trafficRate(overload.usual));
+  return card(overload, OVERLOAD_PHASES[overload.phase] ?? [overload.phase, "plain"], usual, nowMs);
+}
+
+function card(flood, [state, tone], rates, nowMs) {
+  const command = flood.phase === "AwaitingApproval" ? "approve" : "describe";
+  const advice = flood.advice ?? flood.message;
+  const section = el(`section.attack.${tone}`,
+    el("header", el("h2", flood.kinds ?? flood.vector, el("span.muted", " on "), flood.target), pill(state, tone)),
     el("dl",
-      fact(attack.dropping === "nowhere" ? "Matching" : "Dropping", `${short(attack.matchedPps)} packets/s`),
-      fact("Peak", `${short(attack.peak.packetsPerSecond)} packets/s · ${short(attack.peak.bitsPerSecond)} bit/s`),
-      fact("Usual", `${short(attack.usual.packetsPerSecond)} packets/s`),
-      fact("Nodes", attack.nodes ?? "–"),
-      fact("Active for", attack.startedMs == null ? "–" : duration(nowMs - attack.startedMs))),
-    attack.message != null && el("p.message", attack.message),
-    attack.sources != null && sources(attack.sources),
-    attack.patterns.map(pattern),
+      flood.service != null && fact("Target", flood.service),
+      flood.ports != null && fact("Ports", flood.ports),
+      rates,
+      fact("Peak", trafficRate(flood.peak)),
+      flood.droppedBy != null && fact("Dropped by", flood.droppedBy),
+      flood.nodes != null && fact("Nodes", flood.nodes),
+      fact("Active for", flood.startedMs == null ? "–" : duration(nowMs - flood.startedMs))),
+    advice != null && el("p.message", advice),
+    flood.sources != null && sources(flood.sources),
+    flood.patterns.map(pattern),
     el("p.command", el("span.muted", command === "approve" ? "To drop it: " : "Details: "),
-      el("code", `kubectl sluice mitigations ${command} ${attack.name}`)));
-  return keyed([attack.target, attack.startedMs], card);
+      el("code", `kubectl sluice mitigations ${command} ${flood.name}`)));
+  return keyed([flood.target, flood.startedMs], section);
+}
+
+function fact(name, value) {
+  return el("div", el("dt", name), el("dd", value));
+}
+
+function trafficRate(rate) {
+  return rate == null ? "–" : `${short(rate.packetsPerSecond)} packets/s · ${short(rate.bitsPerSecond)} bit/s`;
 }
 
 function sources({ samples, addresses, forged, prefixes = [], countries = [], systems = [] }) {

@@ -67,13 +67,13 @@ function origin(item) {
 }
 
 export function sources(view, filter, grouping) {
-  const items = view.sources[grouping];
-  const empty = emptyText(view, "sources", "No dropped IP packet was sampled in the last 10 seconds.");
+  const items = grouping === "addresses" ? [...view.sources.addresses, ...view.sources.earlier] : view.sources[grouping];
+  const empty = emptyText(view, "sources", "No dropped IP packet has been sampled.");
   return table({ items, key: (source) => [source.source], filter, empty }, [
     ["Source and latest packet", (source) => [el("code", source.source), origin(source), clipped(source.packet)], "stretch"],
-    ["Rule", (source) => [source.rule, source.audited && [" ", pill("audited", "warn")]]],
+    ["Rule", (source) => [source.rule, source.audited && [" ", pill("audited", "warn")], source.reason && clipped(source.reason)]],
     ["≈ Packets/s", (source) => rateWithMeter(source.estimatedPps, items[0].estimatedPps, source.audited ? "warn" : "bad"), "number"],
-    ["Samples", (source) => source.samples, "number"],
+    ["Samples", (source) => source.samples || `last at ${clock(source.timeMs)}`, "number"],
   ]);
 }
 
@@ -161,7 +161,7 @@ export function endedAttacks(view, filter) {
   const empty = emptyText(view, "attacks", "No attack has ended recently.");
   return table({ items: ended, key: (attack) => [attack.target, attack.startedMs], filter, empty }, [
     ["Target", (attack) => el("code", attack.target)],
-    ["Vector", (attack) => [attack.vector, el("span.muted", " ", attack.name)], "stretch"],
+    ["Flood", (attack) => [attack.kinds ?? attack.vector, el("span.muted", " ", [attack.ports, attack.service, attack.name].filter(Boolean).join(" · "))], "stretch"],
     ["Peak packets/s", (attack) => short(attack.peak.packetsPerSecond), "number"],
     ["Lasted", (attack) => duration(attack.endedMs - attack.startedMs), "number"],
     ["Ended", (attack) => `${new Date(attack.endedMs).toLocaleDateString("en-CA")} ${clock(attack.endedMs)}`, "number"],

@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use sluice_crds::MitigationPhase;
 
 use super::keys::Key;
 use super::sections::{self, Detail, number};
@@ -183,10 +182,8 @@ fn summary(view: &View) -> Line {
         Span::toned(format!("  {good}/{all} {label}"), (good < all).then_some(Tone::Bad))
     };
     let mut spans = vec![Span::new(format!("Sluice {}", clock(view.time_ms))).bold()];
-    let doubtful_attacks =
-        view.active_attacks().filter(|attack| attack.phase == MitigationPhase::Doubtful).count();
-    spans.push(match view.active_attacks().count() - doubtful_attacks {
-        0 if doubtful_attacks > 0 => Span::toned("  unusual traffic", Tone::Doubtful),
+    spans.push(match view.active_attacks().count() {
+        0 if !view.overloads.is_empty() => Span::toned("  unusual traffic", Tone::Doubtful),
         0 if is_known(Part::Attacks) => Span::new("  no active attack"),
         0 => Span::toned("  attacks unknown", Tone::Doubtful),
         1 => Span::toned("  1 active attack", Tone::Bad).bold(),

@@ -1,10 +1,11 @@
 //! The tables of `top`. Each function returns a heading and its rows, or nothing if there are no rows.
 
-use sluice_crds::{Kind, MitigationPhase};
+use sluice_crds::{Kind, RolloutPhase, TrafficRate};
 use sluice_policy::Origin;
 
 use super::text::{Line, Span, columns};
 use crate::live::view::{AllTraffic, Attack, Balancer, Nic, Node, Policy, Talker, View};
+use crate::mitigations::attacks::state_label;
 use crate::output::Head::{Number, Text};
 use crate::output::{Head, Tone, short};
 
@@ -41,25 +42,31 @@ fn origin_cell(origin: Option<&Origin>) -> Span {
     Span::new(origin.map_or_default(ToString::to_string))
 }
 
-/// Each attack is followed by its patterns, its sources, its message and the command that approves it.
+/// Lists the attacks, and then the traffic that may be clients. Each row is followed by its details.
 pub fn attacks(view: &View, detail: Detail) -> Vec<Line> {
-    let shown: Vec<_> =
-        view.attacks.iter().filter(|attack| detail.everything || attack.ended_ms.is_none()).collect();
-    let heads =
-        [Text("ATTACK ON"), Text("PHASE"), Number("PPS"), Number("PEAK"), Text("NODES"), Text("VECTOR")];
-    let rows = shown.iter().map(|attack| {
-        let (phase, tone) = attack.dropping.label(attack.phase);
-        vec![
-            Span::new(&attack.target),
-            Span::toned(phase, tone),
-            rate(attack.matched_pps),
-            rate(attack.peak.packets_per_second as f64),
-            Span::new(attack.nodes.as_deref().unwrap_or("-")),
-            Span::new(format!("{} ({})", attack.vector, attack.name)),
-        ]
-    });
+    let attacks = view.attacks.iter().filter(|attack| detail.everything || attack.ended_ms.is_none());
+    let attack_heads = [
+        Text("ATTACK ON"),
+        Text("STATE"),
+        Number("ARRIVING"),
+        Number("PASSING"),
+        Number("PEAK"),
+        Text("FLOOD"),
+    ];
+    let overload_heads = [Text("BUSY SERVICE"), Text("PHASE"), Number("PEAK"), Text("TRAFFIC")];
+    let mut lines = with_notes(&attack_heads, attacks.collect(), attack_cells, detail);
+    lines.extend(with_notes(&overload_heads, view.overloads.iter().collect(), overload_cells, detail));
+    lines
+}
 
-    let mut rows = table(&heads, rows, detail).into_iter();
+fn with_notes(
+    heads: &[Head],
+    shown: Vec<&Attack>,
+    cells: fn(&Attack) -> Vec<Span>,
+    detail: Detail,
+) -> Vec<Line> {
+    let detail = Detail { max_cell: detail.max_cell.max(ADDRESS_WIDTH), ..detail };
+    let mut rows = table(heads, shown.iter().copied().map(cells), detail).into_iter();
     let heading = rows.next();
     let mut lines: Vec<Line> = heading.into_iter().collect();
     for (row, attack) in rows.zip(shown) {
@@ -69,11 +76,48 @@ pub fn attacks(view: &View, detail: Detail) -> Vec<Line> {
     lines
 }
 
+fn attack_cells(attack: &Attack) -> Vec<Span> {
+    let (state, tone) = state_label(attack.state);
+    let packets =
+        |traffic: Option<TrafficRate>| rate(traffic.map(|traffic| traffic.packets_per_second as f64));
+    vec![
+        Span::new(&attack.target),
+        Span::toned(state, tone),
+        packets(attack.arriving),
+        packets(attack.passing),
+        packets(Some(attack.peak)),
+        traffic_cell(attack),
+    ]
+}
+
+fn overload_cells(overload: &Attack) -> Vec<Span> {
+    let (phase, tone) = overload.dropping.label(overload.phase);
+    vec![
+        Span::new(&overload.target),
+        Span::toned(phase, tone),
+        rate(overload.peak.packets_per_second as f64),
+        traffic_cell(overload),
+    ]
+}
+
+fn traffic_cell(attack: &Attack) -> Span {
+    let kinds = attack.kinds.as_ref().unwrap_or(&attack.vector);
+    let ports = attack.ports.as_ref().map_or_default(|ports| format!(" at {ports}"));
+    let service = attack.service.as_ref().map_or_default(|service| format!(", {service}"));
+    Span::new(format!("{kinds}{ports}{service} ({})", attack.name))
+}
+
 fn attack_notes(attack: &Attack) -> Vec<Span> {
     if attack.ended_ms.is_some() {
         return Vec::new();
     }
     let mut notes = Vec::new();
+    if let Some(advice) = attack.advice.as_ref().or(attack.message.as_ref()) {
+        notes.push(Span::toned(format!("  {advice}"), Tone::Doubtful));
+    }
+    if let Some(dropper) = &attack.dropped_by {
+        notes.push(Span::new(format!("  dropped by {dropper}")));
+    }
     for pattern in &attack.patterns {
         let fields: Vec<_> =
             pattern.fields.iter().map(|field| format!("{}={}", field.field, field.value)).collect();
@@ -85,14 +129,6 @@ fn attack_notes(attack: &Attack) -> Vec<Span> {
         let listed_prefixes = if sources.forged.is_some() { 0 } else { 1 };
         let texts: Vec<_> = sources.lines(listed_prefixes).into_iter().map(|(_, text)| text).collect();
         notes.push(Span::new(format!("  from {}", texts.join("; "))));
-    }
-
-    if let Some(message) = &attack.message {
-        notes.push(Span::toned(format!("  {message}"), Tone::Doubtful));
-    }
-    if attack.phase == MitigationPhase::AwaitingApproval {
-        let advice = format!("  To drop it: kubectl sluice mitigations approve {}", attack.name);
-        notes.push(Span::toned(advice, Tone::Doubtful));
     }
     notes
 }
@@ -136,6 +172,8 @@ pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
         }
         let rule = if source.audited {
             Span::toned(format!("{} (audited)", source.rule), Some(Tone::Doubtful))
+        } else if let Some(reason) = &source.reason {
+            Span::new(format!("{} ({reason})", source.rule))
         } else {
             Span::new(&source.rule)
         };
@@ -190,9 +228,9 @@ pub fn policies(view: &View, detail: Detail) -> Vec<Line> {
 fn policy_cells(policy: &Policy) -> Vec<Span> {
     let (state, message) = match &policy.rollout {
         Some(rollout) => {
-            let has_failed = matches!(rollout.phase.as_str(), "Halted" | "RolledBack");
+            let has_failed = matches!(rollout.phase, RolloutPhase::Halted | RolloutPhase::RolledBack);
             let tone = if has_failed { Tone::Bad } else { Tone::Doubtful };
-            (Span::toned(&rollout.phase, tone), rollout.message.as_str())
+            (Span::toned(rollout.phase.to_string(), tone), rollout.message.as_str())
         }
         None if policy.ready => (Span::toned("Ready", Tone::Good), ""),
         None => (Span::toned(&policy.reason, Tone::Bad), policy.message.as_str()),

@@ -19,6 +19,7 @@ use crate::detect::recent::Recent;
 use crate::detect::senders::{Senders, WARM_UP_MS};
 use crate::detect::settings::{Nets, Settings};
 use crate::detect::suspect::Suspect;
+use crate::detect::tally::Tally;
 use crate::detect::targets::{Class, Limits, Target, Targets, UsualRates};
 use crate::mine::Packet;
 use crate::tuning::TUNING;
@@ -35,6 +36,9 @@ pub struct Detector {
     targets: Targets,
     recent: Recent,
     baseline: Baseline,
+    /// The unwanted packets since `tallied_since`.
+    tally: Tally,
+    tallied_since: i64,
     /// By the target of a thinly spread flood.
     lowered: BTreeMap<IpNet, LoweredThreshold>,
     random: SmallRng,
@@ -59,6 +63,8 @@ impl Detector {
             targets: Targets::new(capacity.targets),
             recent: Recent::new(capacity.recent_samples),
             baseline: Baseline::new(capacity.baseline_samples),
+            tally: Tally::default(),
+            tallied_since: now,
             lowered: BTreeMap::new(),
             random: SmallRng::seed_from_u64(now as u64),
             first_batch_at: None,
@@ -121,6 +127,13 @@ impl Detector {
     pub fn known_floods(&self) -> impl Iterator<Item = (&str, FloodReport)> {
         let watches = self.settings.known.iter().zip(&self.watches);
         watches.map(|(flood, watch)| (flood.name.as_str(), watch.report(self.settings.floor(), flood.kind)))
+    }
+
+    /// Returns the unwanted packets that the nodes have sampled since the last call.
+    pub fn take_tally(&mut self, now: i64) -> Tally {
+        let seconds = (now - self.tallied_since) as f64 / 1e3;
+        self.tallied_since = now;
+        Tally { seconds, ..std::mem::take(&mut self.tally) }
     }
 
     /// Returns the usual rates that are high enough to raise their target's threshold.

@@ -1,5 +1,7 @@
 //! Traffic rates, estimated from samples.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 /// Time constant of a measured rate. A flood at twice the threshold crosses it after about 200 ms.
@@ -61,6 +63,17 @@ impl Rate {
     pub(crate) fn approach(&mut self, other: Rate, weight: f64) {
         self.packets_per_second += (other.packets_per_second - self.packets_per_second) * weight;
         self.bits_per_second += (other.bits_per_second - self.bits_per_second) * weight;
+    }
+}
+
+impl fmt::Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (bits, prefix) = match self.bits_per_second {
+            bits if bits >= 1e9 => (bits / 1e9, 'G'),
+            bits if bits >= 1e6 => (bits / 1e6, 'M'),
+            bits => (bits / 1e3, 'k'),
+        };
+        write!(f, "{:.0} packets/s, {bits:.1} {prefix}bit/s", self.packets_per_second)
     }
 }
 

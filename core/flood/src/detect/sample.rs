@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use sluice_plan::StandbyDefence;
 use sluice_sflow::{Output, discard_reason};
 
 use crate::detect::rate::SMOOTHING_SECONDS;
+use crate::detect::tally::Dropper;
 use crate::mine::Reaction;
 
 /// An agent holds a sample for about this long, to learn the node's reaction.
@@ -19,6 +21,10 @@ pub struct Sample<'a> {
     /// The sample stands for this many packets.
     pub rate: u32,
     pub fate: Fate,
+    /// Set if the data plane has dropped the packet.
+    pub discard: Option<Discard<'a>>,
+    /// A rule has let the packet through only because it was sampled.
+    pub is_trickled: bool,
     pub reaction: Reaction,
     /// Whether the node's answer was NXDOMAIN. `None` if the sender cannot tell.
     pub no_such_name: Option<bool>,
@@ -26,6 +32,14 @@ pub struct Sample<'a> {
     pub is_at_backend: bool,
     /// How much longer than usual the sample took to arrive, by its sender's clock.
     pub late_ms: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Discard<'a> {
+    /// One of [`discard_reason`].
+    pub reason: u32,
+    /// The counter of the drop, as `POLICY/NAME`.
+    pub counter: Option<&'a str>,
 }
 
 /// The verdict of the sender's data plane.
@@ -69,6 +83,24 @@ pub fn reaction_after(output: Output, reported: Reaction) -> Reaction {
 }
 
 impl Sample<'_> {
+    /// Returns what has dropped the packet. `is_mitigated` says that a mitigation's rule matches it.
+    pub(crate) fn dropper(&self, is_mitigated: bool) -> Option<Dropper> {
+        let Discard { reason, counter } = self.discard?;
+        let Some(counter) = counter else { return Some(Dropper::Mitigation) };
+        let is_defended = self.fate == Fate::Defended;
+        let is_of_capacity =
+            counter.rsplit_once('/').is_some_and(|(_, name)| name == StandbyDefence::Capacity.counter());
+        Some(if is_defended && is_of_capacity {
+            Dropper::Capacity
+        } else if is_defended || is_mitigated {
+            Dropper::Mitigation
+        } else if reason == discard_reason::UNKNOWN {
+            Dropper::Balancer
+        } else {
+            Dropper::Filter(counter.into())
+        })
+    }
+
     /// Returns the packets that it adds to a current rate. A late sample adds only what would be left of it if it had come on time.
     pub(crate) fn packets(&self) -> f64 {
         if self.late_ms == 0 {

@@ -81,6 +81,11 @@ pub(crate) fn reflector_port(packet: &Packet) -> Option<u16> {
     (packet.destination_port() != Some(vector.port)).then_some(vector.port)
 }
 
+/// Returns the name of the flood that comes from this [`reflector_port`].
+pub(crate) fn reflection_name(port: u16) -> String {
+    find(port.into()).map_or_else(|| "udp-amplification".to_owned(), Vector::name)
+}
+
 /// Whether a UDP packet is the kind of reply that attackers ask a reflector for.
 pub(crate) fn is_amplified(packet: &Packet) -> bool {
     let ip_header = ip_header_bytes(packet.source.is_ipv6());

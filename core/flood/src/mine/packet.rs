@@ -170,7 +170,7 @@ impl Packet {
         self.tcp_flags().is_some_and(|flags| flags & RST != 0)
     }
 
-    fn tcp_flags(&self) -> Option<u8> {
+    pub(crate) fn tcp_flags(&self) -> Option<u8> {
         if self.protocol != TCP || !self.has_header {
             return None;
         }

@@ -4,9 +4,12 @@ mod attacks;
 mod decisions;
 mod escalate;
 mod escalations;
+mod filtered;
 mod findings;
 mod node_pauses;
+mod outcomes;
 mod review;
+mod services;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +19,8 @@ use sluice_policy::{Protection, ProtectionMode};
 
 use crate::detect::{Peak, Rate, Sources};
 use crate::mine::Pattern;
-use crate::mitigation::record::{Mitigation, MitigationPhase};
+use crate::mitigation::record::{Mitigation, MitigationPhase, vectors_of};
+use crate::mitigation::traffic::RecentTraffic;
 use crate::standby::CONNECTIONS_VECTOR;
 use crate::tuning::TUNING;
 pub use decisions::DecisionError;
@@ -45,6 +49,12 @@ pub struct Ledger {
     /// When the nodes were allowed to arm each proposed rule, by the name of its active record.
     allowed_at: BTreeMap<String, i64>,
     peaks: attacks::Peaks,
+    /// By protection uid.
+    traffic: BTreeMap<String, RecentTraffic>,
+    /// By the name of an enforced record.
+    enforced_since: BTreeMap<String, i64>,
+    /// When the webhooks last got an attack's outcome, by its id.
+    notified_at: BTreeMap<String, i64>,
     /// The time of the last [`Ledger::advance`].
     now: i64,
     changes: Changes,
@@ -57,6 +67,8 @@ pub struct Changes {
     pub names: BTreeSet<String>,
     /// Each record as it was after it started, changed its phase, failed to load or ended.
     pub transitions: Vec<Arc<Mitigation>>,
+    /// One record of each attack that has a new outcome.
+    pub outcomes: Vec<Arc<Mitigation>>,
 }
 
 /// The figures of an active mitigation, from samples and counters.
@@ -69,7 +81,13 @@ pub struct Observation {
 impl Ledger {
     /// Continues from committed records. Their floods count as seen now, so a new leader has time to see them itself.
     pub fn restore(records: impl IntoIterator<Item = Mitigation>, now: i64) -> Ledger {
-        let mut records: Vec<_> = records.into_iter().map(Arc::new).collect();
+        let with_vectors = |mut record: Mitigation| {
+            if record.vectors.is_empty() {
+                record.vectors = vectors_of(&record.evidence, &record.patterns);
+            }
+            Arc::new(record)
+        };
+        let mut records: Vec<_> = records.into_iter().map(with_vectors).collect();
         records.sort_by_key(|record| record.started);
         let active = records.iter().filter(|record| record.is_active());
         let last_seen = active.map(|record| (record.name.clone(), now)).collect();
@@ -88,12 +106,14 @@ impl Ledger {
         !self.changes.names.is_empty()
     }
 
-    /// Returns the changes since the last call. Each transition gets the current figures of its attack.
+    /// Returns the changes since the last call. Each transition gets the current figures of its attack, and its Service.
     pub fn take_changes(&mut self) -> Changes {
         let mut changes = std::mem::take(&mut self.changes);
         for announced in &mut changes.transitions {
             if let Some(record) = self.records.iter().find(|record| record.name == announced.name) {
-                Arc::make_mut(announced).attack.clone_from(&record.attack);
+                let announced = Arc::make_mut(announced);
+                announced.attack.clone_from(&record.attack);
+                announced.service.clone_from(&record.service);
             }
         }
         changes
@@ -128,7 +148,7 @@ impl Ledger {
     fn end_replaced_by(&mut self, record: &Mitigation, now: i64) {
         for position in self.active_positions(|old| old.protection_uid == record.protection_uid) {
             let old = &self.records[position];
-            let is_unmitigated_at_target = old.patterns.is_empty() && old.target == record.target;
+            let is_unmitigated_at_target = old.lacks_rule() && old.target == record.target;
             if is_unmitigated_at_target || (old.is_proposal() && standby::replaces(record, old)) {
                 self.edit(position).message =
                     Some("a later mitigation has a rule for this target".to_owned());
@@ -139,11 +159,7 @@ impl Ledger {
 
     /// Updates the figures of an active mitigation, and notes whether its flood continues.
     pub fn observe(&mut self, protection: &Protection, name: &str, observation: Observation, now: i64) {
-        let floor = Rate {
-            packets_per_second: protection.threshold.packets_per_second as f64,
-            bits_per_second: protection.threshold.bits_per_second as f64,
-        };
-        let is_flooded = observation.rate.exceeds(floor.scaled(TUNING.release_share));
+        let is_flooded = observation.rate.exceeds(threshold_of(protection).scaled(TUNING.release_share));
         for position in self.active_positions(|record| record.name == name) {
             self.update_figures(position, observation, is_flooded, now);
         }
@@ -155,6 +171,7 @@ impl Ledger {
         self.now = now;
         self.advance_escalations(protections, now);
         self.armed.forget_silent(now);
+        self.traffic.retain(|uid, _| protections.iter().any(|protection| protection.object.uid == *uid));
         for position in self.active_positions(|_| true) {
             match protection_of(&self.records[position], protections) {
                 Some(protection) if self.may_continue(position, protection, now) => {
@@ -255,6 +272,7 @@ impl Ledger {
         self.last_seen.remove(&self.records[position].name);
         self.peaks.of_records.remove(&self.records[position].name);
         self.allowed_at.remove(&self.records[position].name);
+        self.enforced_since.remove(&self.records[position].name);
         self.readings.remove(&self.records[position].name);
         let is_rejected = self.records[position].phase == MitigationPhase::Rejected;
         self.set_phase(
@@ -282,6 +300,7 @@ impl Ledger {
         record.revision += 1;
         record.load_failure = None;
         record.node_pause = None;
+        record.is_ineffective = false;
         self.changes.transitions.push(self.records[position].clone());
     }
 
@@ -311,6 +330,13 @@ fn protection_of<'a>(record: &Mitigation, protections: &[&'a Protection]) -> Opt
 
 fn is_target(protection: &Protection, record: &Mitigation) -> bool {
     protection.targets.is_empty() || protection.targets.iter().any(|net| net.contains(&record.target))
+}
+
+fn threshold_of(protection: &Protection) -> Rate {
+    Rate {
+        packets_per_second: protection.threshold.packets_per_second as f64,
+        bits_per_second: protection.threshold.bits_per_second as f64,
+    }
 }
 
 fn hold_down_ms(protection: &Protection) -> i64 {

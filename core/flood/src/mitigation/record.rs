@@ -3,7 +3,6 @@
 mod node_decisions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -12,9 +11,12 @@ use serde::{Deserialize, Serialize};
 use sluice_plan::{FlowLimit, FlowRule, Hash, Load};
 use sluice_policy::Protection;
 
-use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Witness, hex_packets};
+use super::attack::{Attack, kind_names};
+use crate::detect::{
+    CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Vector, Witness, hex_packets,
+};
 use crate::mine::{DEFAULT_MAX_PATTERNS, Pattern};
-use crate::standby::{Breakdown, REQUESTS_VECTOR};
+use crate::standby::{Breakdown, CONNECTIONS_VECTOR, REQUESTS_VECTOR};
 
 /// A mitigation's name has at most 63 characters. The protection's name and the vector each get this many.
 const NAME_PART_LENGTH: usize = 27;
@@ -107,6 +109,18 @@ pub struct Mitigation {
     /// Set while it is enforced, and a user has paused some of its nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_pause: Option<NodePause>,
+    /// The kinds and ports of its flood.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vectors: Vec<Vector>,
+    /// The Service or load balancer at the target, as `KIND NAMESPACE/NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// Set if the flood is dropped without a mitigation. The record then has no patterns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filtered: Option<Filtered>,
+    /// The flood passes although the rules are enforced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ineffective: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,23 +131,17 @@ pub struct NodePause {
     pub is_total: bool,
 }
 
-/// The floods at one target that overlap in time. Each of their records has a copy.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Attack {
-    /// The name of its first record.
-    pub id: String,
-    pub target: IpNet,
-    /// The times of its first and its last packets.
-    pub began: i64,
-    pub last_seen: i64,
-    pub is_over: bool,
-    /// Of all its vectors on all nodes together.
-    pub peak: Rate,
+/// What drops a flood that needs no mitigation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Filtered {
+    /// A user's rule, as `POLICY/RULE`.
+    Rule(String),
+    /// The flood arrives at a port that its load balancer lacks.
+    ClosedPort,
 }
 
 /// Records, metrics and the admin API contain the names of the variants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 pub enum MitigationPhase {
     AwaitingApproval,
     Enforced,
@@ -143,12 +151,6 @@ pub enum MitigationPhase {
     Expired,
     Announced,
     Doubtful,
-}
-
-impl fmt::Display for MitigationPhase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,9 +195,10 @@ impl Mitigation {
                 target,
                 began,
                 last_seen: now,
-                is_over: false,
                 peak: rate,
+                ..Attack::default()
             }),
+            vectors: vectors_of(&evidence, &patterns),
             name,
             uid,
             protection: protection.object.name.clone(),
@@ -231,7 +234,26 @@ impl Mitigation {
             breakdown: Breakdown::default(),
             listed: BTreeSet::new(),
             node_pause: None,
+            service: None,
+            filtered: None,
+            is_ineffective: false,
         }
+    }
+
+    /// Returns the record of a flood that has been dropped without a mitigation for `finding.lasted_ms`.
+    pub(crate) fn of_filtered(
+        protection: &Protection,
+        finding: Finding,
+        vectors: Vec<Vector>,
+        by: Filtered,
+        now: i64,
+    ) -> Mitigation {
+        let dropped = finding.rate.packets_per_second * finding.lasted_ms as f64 / 1e3;
+        let record = Mitigation::new(protection, finding, now);
+        let kind = vectors.first().map_or_else(|| "flood".to_owned(), |vector| vector.kind.to_string());
+        let (name, uid) = name_and_uid(protection, &kind, &format!("{} filtered", record.uid));
+        let attack = record.attack.clone().map(|attack| Attack { id: name.clone(), ..attack });
+        Mitigation { name, uid, attack, vectors, filtered: Some(by), dropped: dropped as u64, ..record }
     }
 
     /// Returns a new record for this flood. The ledger sets its phase.
@@ -257,6 +279,8 @@ impl Mitigation {
             uid,
             escalation,
             attack: self.attack.clone(),
+            vectors: self.vectors.clone(),
+            service: self.service.clone(),
             deadline: now + hold_ms,
             ..Mitigation::new(protection, finding, now)
         }
@@ -266,18 +290,42 @@ impl Mitigation {
         self.ended.is_none()
     }
 
-    /// Returns the phase that users see. The plans keep the rules during a node's pause, so that it can resume without the operator.
+    /// Returns the phase that users see. It is Enforced only while the nodes drop the flood.
     pub fn shown_phase(&self) -> MitigationPhase {
-        if self.node_pause.as_ref().is_some_and(|pause| pause.is_total) {
+        if self.is_paused_everywhere() {
             MitigationPhase::Observed
+        } else if self.is_ineffective && self.is_active() {
+            MitigationPhase::Unmitigated
+        } else if self.filtered.is_some() && self.is_active() {
+            MitigationPhase::Enforced
         } else {
             self.phase
         }
     }
 
+    /// Whether any node should apply its rules.
+    pub fn is_enforced(&self) -> bool {
+        self.phase == MitigationPhase::Enforced && !self.is_paused_everywhere()
+    }
+
+    /// The plans keep the rules during a node's pause, so that it can resume without the operator.
+    fn is_paused_everywhere(&self) -> bool {
+        self.node_pause.as_ref().is_some_and(|pause| pause.is_total)
+    }
+
+    /// Whether it records traffic beyond a capacity, which may well come from clients.
+    pub fn is_overload(&self) -> bool {
+        self.is_limit() || self.patterns.iter().any(|pattern| pattern.vector() == CONNECTIONS_VECTOR)
+    }
+
+    /// Whether the detector has found no rule for its flood.
+    pub(crate) fn lacks_rule(&self) -> bool {
+        self.patterns.is_empty() && self.filtered.is_none()
+    }
+
     /// Returns its attack, unless the traffic may be clients or has turned out to be.
     pub fn certain_attack(&self) -> Option<&Attack> {
-        if self.is_in_doubt() || self.is_lifted {
+        if self.is_in_doubt() || self.is_overload() || self.is_lifted {
             return None;
         }
         self.attack.as_ref()
@@ -360,6 +408,9 @@ impl Mitigation {
 
     /// Returns the distinct vectors, separated by commas.
     pub fn vector(&self) -> String {
+        if self.filtered.is_some() {
+            return kind_names(&self.vectors).join(",");
+        }
         let mut vectors: Vec<&str> =
             self.escalation.iter().map(|escalation| escalation.route.vector()).collect();
         for vector in self.patterns.iter().map(Pattern::vector) {
@@ -373,6 +424,15 @@ impl Mitigation {
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a record has string keys only")
     }
+}
+
+/// Returns the vectors of the packets that the patterns match, or of all packets if they match none.
+pub(super) fn vectors_of(evidence: &[CapturedPacket], patterns: &[Pattern]) -> Vec<Vector> {
+    let packets = evidence.iter().filter_map(CapturedPacket::parse);
+    let (matching, others): (Vec<_>, Vec<_>) =
+        packets.partition(|packet| patterns.iter().any(|pattern| pattern.matches(packet)));
+    let packets = if matching.is_empty() { others } else { matching };
+    Vector::summarise(packets.iter().map(|packet| (Vector::of(packet), 1.0)))
 }
 
 fn name_of(witness: &Witness) -> String {

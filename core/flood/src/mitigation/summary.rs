@@ -1,16 +1,54 @@
 //! Describes a mitigation for users.
 
-use crate::mitigation::record::{Mitigation, MitigationPhase, Route, SWITCHES};
+use crate::mitigation::attack::{Outcome, ports_text, target_text, vectors_text};
+use crate::mitigation::record::{Filtered, Mitigation, MitigationPhase, Route, SWITCHES};
 
 const ONLY_SWITCHES: &str =
     "only switches report the flood, so no node has the rules until its own samples show it";
 const OVERRIDDEN: &str = "the failsafe passes matching packets before the rules: limit its port to your own networks with \
     adminNetworks in the fleet configuration";
+const INEFFECTIVE: &str =
+    "the rules let the flood pass: check whether neverDrop lists its sources, or the failsafe its port";
 
 impl Mitigation {
     /// Returns the most important reason why a part of the flood is not dropped.
     pub fn status_message(&self) -> Option<&str> {
-        self.obstacle().or(self.message.as_deref())
+        // The miner's remainder may well be dropped by a node's own rule.
+        let is_stopped =
+            self.certain_attack().is_some_and(|attack| attack.outcome() == Some(Outcome::Stopped));
+        let remainder = self.message.as_deref().filter(|_| !(is_stopped && self.is_enforced()));
+        self.obstacle().or(remainder)
+    }
+
+    /// Names what drops a flood that needs no mitigation.
+    pub fn dropper_text(&self) -> Option<String> {
+        Some(match self.filtered.as_ref()? {
+            Filtered::Rule(rule) => format!("the rule {rule}"),
+            Filtered::ClosedPort => "a load balancer's closed port".to_owned(),
+        })
+    }
+
+    /// Says why its flood passes, and what a user can do. Returns `None` if nothing is in the way of its rules.
+    pub(super) fn advice(&self) -> Option<String> {
+        let name = &self.name;
+        let approve = format!("run: kubectl sluice mitigations approve {name}");
+        match self.phase {
+            MitigationPhase::AwaitingApproval if self.escalation.is_some() => {
+                Some(format!("to have the routers drop it, {approve}"))
+            }
+            MitigationPhase::AwaitingApproval => Some(format!("to drop it, {approve}")),
+            MitigationPhase::Rejected => Some(format!("its mitigation was rejected; to drop it, {approve}")),
+            MitigationPhase::Observed => Some(
+                "to drop it, set the protection's mode to Auto, or end a pause with: kubectl sluice mitigations resume"
+                    .to_owned(),
+            ),
+            MitigationPhase::Unmitigated if self.lacks_rule() => Some(format!(
+                "{}; to write a filter from its packets, run: kubectl sluice mitigations export {name} -w flood.pcapng",
+                self.message.as_deref().unwrap_or("no pattern is safe")
+            )),
+            MitigationPhase::Enforced => self.obstacle().map(str::to_owned),
+            _ => None,
+        }
     }
 
     /// Returns one sentence on the current phase, for Events, logs and chat messages.
@@ -23,12 +61,16 @@ impl Mitigation {
         if let Some(pause) = self.node_pause.as_ref().filter(|pause| pause.is_total) {
             return format!("Detected {flood}; it is not dropped, because {}", pause.message);
         }
+        if let Some(dropper) = self.dropper_text().filter(|_| self.is_active()) {
+            return format!("Dropping {flood} at {dropper}");
+        }
         let limit = self.limit_text();
         let reason = self.message.as_deref().unwrap_or("no pattern is safe");
         match self.phase {
             MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
                 None if self.is_limit() => format!("Limiting {flood} to {limit}"),
+                None if self.is_overload() => format!("Limiting {flood}"),
                 None if self.is_standby() => {
                     format!("Dropping {flood}, as armed by {}", self.armed_by.join(", "))
                 }
@@ -70,13 +112,16 @@ impl Mitigation {
     }
 
     fn flood_text(&self) -> String {
-        let vector = if self.patterns.is_empty() { "flood".to_owned() } else { self.vector() };
-        let packets_per_second = self.peak.packets_per_second.round() as i64;
-        let megabits_per_second = self.peak.bits_per_second.round() as i64 / 1_000_000;
-        format!(
-            "{vector} to {} (peak {packets_per_second} packets/s, {megabits_per_second} Mbit/s)",
-            self.target
-        )
+        let traffic = if self.is_limit() {
+            format!("{}{}", self.load(), ports_text(&self.vectors))
+        } else if self.is_overload() {
+            format!("open connections{}", ports_text(&self.vectors))
+        } else if self.is_in_doubt() {
+            format!("unusual traffic{}", ports_text(&self.vectors))
+        } else {
+            vectors_text(&self.vectors)
+        };
+        format!("{traffic} to {} (peak {})", target_text(self.target, &self.service), self.peak)
     }
 
     fn upstream_summary(&self, route: &Route, flood: &str) -> String {
@@ -98,7 +143,7 @@ impl Mitigation {
         match &self.node_pause {
             Some(pause) if pause.is_total => Some(&pause.message),
             Some(pause) => self.obstacle_of_filter().or(Some(&pause.message)),
-            None => self.obstacle_of_filter(),
+            None => self.obstacle_of_filter().or(self.is_ineffective.then_some(INEFFECTIVE)),
         }
     }
 

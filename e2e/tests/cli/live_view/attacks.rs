@@ -49,10 +49,11 @@ mod slow {
             frame.len()
         });
         let ui = scene.ui();
-        let view = scene.wait_for_view(&ui, |view| view["attacks"][0]["phase"] == "Enforced");
+        let view = scene.wait_for_view(&ui, |view| view["attacks"][0]["phase"] == "Unmitigated");
         assert_eq!(view["attacks"][0]["dropping"], "nowhere");
+        assert_eq!(view["attacks"][0]["state"], "Passing");
         let page = scene.browse(&ui.url);
-        assert_contains(&page, &["No node drops it", "1 not fully dropped"]);
-        assert!(!page.contains(">Dropping") && !page.contains("rules are enforced"), "{page}");
+        assert_contains(&page, &[">Passing", "1 not stopped", "could not load the rules"]);
+        assert!(!page.contains(">Stopped") && !page.contains("all stopped"), "{page}");
     }
 }

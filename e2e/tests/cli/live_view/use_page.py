@@ -109,7 +109,7 @@ class UsePage(unittest.TestCase):
         self.refresh()
         self.page.get_by_text("mitigations describe first").click()
 
-        older = attack("first", "192.0.2.1", matchedPps=777, message="A new line moves the command down.")
+        older = attack("first", "192.0.2.1", arriving={"packetsPerSecond": 777, "bitsPerSecond": 1}, message="A new line moves the command down.")
         self.view["attacks"] = [attack("second", "192.0.2.2"), older, attack("third", "192.0.2.3")]
         self.refresh()
         expect(self.page.locator(".attack h2")).to_contain_text(["192.0.2.2", "192.0.2.1", "192.0.2.3"])

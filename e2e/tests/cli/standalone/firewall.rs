@@ -173,7 +173,7 @@ fn every_command_shows_what_a_machine_leaves_open() {
     server.apply("XdpFilter", "edge", edge);
     server.wait_for_ports(DUTCH, &[]);
     server.wait_for_output("nodes alone", "IPv4    anywhere except set geo");
-    let status = server.wait_for_output("status", "edge: warning: FamilyOpen: geo drops only IPv4");
+    let status = server.wait_for_output("status", "warning: XdpFilter/edge: FamilyOpen: geo drops only IPv4");
     assert!(!status.contains("ShadowedByFilter") && !status.contains("InterfaceOpen"), "{status}");
     let dual_stack = format!("{lint} --node-address {}", SERVER[1]);
     assert_eq!([&lint, &dual_stack].map(|command| server.machine.run(command).code), [0, 1]);
@@ -181,7 +181,7 @@ fn every_command_shows_what_a_machine_leaves_open() {
     server.ip("link add eth1 up type veth peer name far; link set far up; addr add 10.82.0.2/24 dev eth1");
     server.wait_for_output(
         "status",
-        "allow: warning: InterfaceOpen: no allow-list covers the outward interfaces eth1",
+        "warning: XdpFilter/allow: InterfaceOpen: no allow-list covers the outward interfaces eth1",
     );
     server.wait_for_output(&format!("why {STRANGER}"), "does not cover the outward interfaces eth1");
     server.wait_for_output("nodes alone", "1-65535  TCP,UDP   IPv4,IPv6  anywhere");

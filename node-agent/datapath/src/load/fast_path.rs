@@ -30,8 +30,8 @@ use emitter::{CONTEXT, Emitter};
 use rule::Rule;
 use taken::Taken;
 
-/// The rules of one interface for each shape of packet. Its `Debug` output is part of a program's fingerprint.
-#[derive(Debug)]
+/// The rules of one interface for each shape of packet. All its fields are part of a program's fingerprint.
+#[derive(Debug, Hash)]
 pub struct FastPath {
     /// The capacity of the counter array.
     slots: u32,

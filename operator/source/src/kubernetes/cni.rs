@@ -167,13 +167,9 @@ async fn read(client: &Client, settings: &mut CniSettings, pools: &mut Pools) ->
         Ok(spec) => settings.calico_removes_xdp = spec.as_ref().is_some_and(felix_removes_xdp),
         Err(error) => errors.push(error),
     }
-    errors.into_iter().map(message).collect()
+    errors.iter().map(super::api_error::message).collect()
 }
 
 fn is_forbidden(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 403)
-}
-
-fn message(error: kube::Error) -> String {
-    if let kube::Error::Api(status) = error { status.message } else { error.to_string() }
 }

@@ -20,7 +20,12 @@ pub fn start(client: Client, changed: mpsc::Sender<()>) -> watch::Receiver<Optio
     let list = move || {
         let nodes = nodes.clone();
         async move {
-            nodes.list_metadata(&ListParams::default().limit(1)).await.err().map(|error| error.to_string())
+            nodes
+                .list_metadata(&ListParams::default().limit(1))
+                .await
+                .err()
+                .as_ref()
+                .map(super::api_error::message)
         }
     };
     tokio::spawn(run(list, sender, changed));

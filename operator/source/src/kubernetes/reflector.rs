@@ -85,7 +85,7 @@ pub fn reflect_with_relist<K: Watchable + 'static>(
         if let watcher::Error::InitialListFailed(cause) = error
             && failure.borrow().is_none()
         {
-            failure.send_replace(Some(cause.to_string()));
+            failure.send_replace(Some(super::api_error::message(cause)));
             let _ = failure_changed.try_send(());
         }
     });

@@ -44,7 +44,7 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
         policy: record.name.clone(),
         rule: record.vector(),
         action: if is_limit { "RateLimit" } else { "Drop" }.to_owned(),
-        audited: record.shown_phase() != MitigationPhase::Enforced,
+        audited: !record.is_enforced(),
         conditions: vec![format!("this defence of {}{service}", record.target)],
         by_address: listing.is_some(),
         prefix: listing.map_or_default(|prefix| prefix.to_string()),

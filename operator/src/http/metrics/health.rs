@@ -21,7 +21,7 @@ pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fm
     gauges(encoder, "ready", "1 if the object, node or Service is Ready", ready.collect())?;
     let problems = health.problems.iter().map(|problem| {
         let mut labels = labels(&problem.subject, &problem.reason);
-        labels.push(("state", problem.state.name().to_owned()));
+        labels.push(("state", problem.state.to_string()));
         (labels, 1)
     });
     gauges(encoder, "problem", "1 for each current problem", problems.collect())

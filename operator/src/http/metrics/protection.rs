@@ -8,8 +8,9 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use sluice_crds::{AttackStatus, TrafficRate};
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
-use sluice_status::Detail;
+use sluice_status::{Detail, attack_status};
 use sluice_telemetry::label_value;
 
 use crate::fleet_status::FleetStatus;
@@ -57,7 +58,8 @@ pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fm
     let webhooks = [("sent", &totals.webhooks_sent), ("failed", &totals.webhooks_failed)];
     counters(encoder, "webhook_messages", "Webhook messages by result", "result", &webhooks)?;
     encode_protections(fleet_status, encoder)?;
-    encode_attacks(fleet_status, encoder)
+    encode_attacks(fleet_status, encoder)?;
+    encode_attack_rates(fleet_status, encoder)
 }
 
 fn active_records(fleet_status: &FleetStatus) -> impl Iterator<Item = &Arc<Mitigation>> {
@@ -83,6 +85,29 @@ fn encode_attacks(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -
         ConstGauge::new(peak.packets_per_second as i64).encode(family.encode_family(&labels)?)?;
     }
     Ok(())
+}
+
+fn encode_attack_rates(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    let attacks = active_records(fleet_status).filter_map(|record| record.certain_attack());
+    let attacks = BTreeMap::from_iter(attacks.map(|attack| (attack.target, attack_status(attack))));
+    let mut gauges = |name: &str, help: &str, rate_of: fn(&AttackStatus) -> Option<TrafficRate>| {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for attack in attacks.values() {
+            let (Some(rate), Some(state)) = (rate_of(attack), attack.state) else { continue };
+            let optional = |text: &Option<String>| text.as_deref().map_or_default(label_value);
+            let labels = [
+                ("target", attack.target.clone()),
+                ("service", optional(&attack.service)),
+                ("kinds", optional(&attack.kinds)),
+                ("ports", optional(&attack.ports)),
+                ("state", state.name().to_owned()),
+            ];
+            ConstGauge::new(rate.packets_per_second as i64).encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
+    };
+    gauges("attack_arriving_packets_per_second", "The rate of each attack", |attack| attack.arriving)?;
+    gauges("attack_passing_packets_per_second", "The part that nothing drops", |attack| attack.passing)
 }
 
 fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {

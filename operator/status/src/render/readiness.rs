@@ -88,6 +88,15 @@ fn check_nodes(input: &StatusInput, counts: &NodeCounts, progress: &str) -> Opti
             format!("{progress}{}", first_failure(counts)),
         ));
     }
+    let is_ahead = |(_, why, _): &(String, String, String)| why == reason::EPOCH_AHEAD;
+    if counts.rejected > 0 && counts.failing.iter().all(is_ahead) {
+        let message = format!(
+            "{progress}, and {} keep their earlier policies{}",
+            counts.rejected,
+            first_failure(counts)
+        );
+        return Some(Readiness::not_ready(reason::EPOCH_AHEAD, message));
+    }
     if counts.rejected > 0 {
         let message = format!("{progress}, {} rejected it{}", counts.rejected, first_failure(counts));
         return Some(Readiness::not_ready(reason::REJECTED, message));
@@ -255,7 +264,11 @@ pub(super) fn enforcing(input: &StatusInput, counts: &NodeCounts) -> String {
         Detail::BgpPeer(_) => format!("{programmed} of {desired} nodes have a working session"),
         Detail::Mitigation(_) => format!("{programmed} of {desired} nodes have loaded its rules"),
         Detail::Filter(_) | Detail::Balancer(_) | Detail::AddressPool(_) => {
-            format!("{programmed} of {desired} nodes enforce generation {}", input.generation)
+            let partly = match counts.partly_programmed {
+                0 => String::new(),
+                nodes => format!(" ({nodes} more on some interfaces)"),
+            };
+            format!("{programmed} of {desired} nodes enforce generation {}{partly}", input.generation)
         }
     }
 }

@@ -11,7 +11,8 @@ use crate::input::StatusInput;
 const MAX_WAIT: SignedDuration = SignedDuration::from_secs(60);
 const ADVANCING: [&str; 2] = [reason::PENDING, reason::ROLLING_OUT];
 /// Waiting does not help with these.
-const FINAL: [&str; 7] = [
+const FINAL: [&str; 8] = [
+    reason::EPOCH_AHEAD,
     reason::INVALID,
     reason::SET_CYCLE,
     reason::CONFLICT,

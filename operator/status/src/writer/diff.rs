@@ -40,7 +40,9 @@ fn without_counters(mut status: Value) -> Value {
         fields.remove(counter);
     }
     if let Some(attack) = fields.get_mut("attack").and_then(Value::as_object_mut) {
-        attack.retain(|name, _| name != "peak" && name != "startedAt");
+        for figure in ["peak", "startedAt", "arriving", "passing", "advice", "summary"] {
+            attack.remove(figure);
+        }
     }
     remove_from_items(&mut status, "nics", |name| name.starts_with("rx"));
     remove_from_items(&mut status, "feeds", |name| name == "lastFetch");

@@ -2,9 +2,13 @@
 
 use super::Detector;
 use crate::detect::flow_spec;
+use crate::detect::rate::Rate;
 use crate::detect::recent::RecentSample;
 use crate::detect::sample::{Fate, Sample, Sender, Witness};
+use crate::detect::settings::Nets;
+use crate::detect::tally::{Dropper, PacketGroup, Tally};
 use crate::detect::targets::Class;
+use crate::detect::vector::Vector;
 use crate::mine::{Packet, Reaction};
 
 impl Detector {
@@ -28,6 +32,13 @@ impl Detector {
 
         let is_defended = sample.fate == Fate::Defended;
         let flood_match = self.settings.flood_of(&packet, is_defended);
+        let is_welcome = sample.reaction.is_welcome();
+        let is_from_cluster = self.settings.cluster.contains(packet.source());
+        // A switch does not know what the nodes drop.
+        if !is_welcome && !is_from_cluster && !is_replaced_by_backend && *witness != Witness::Switches {
+            add_to_tally(&mut self.tally, sample, &packet, nets, sample.dropper(flood_match.is_some()));
+        }
+
         if let Some((position, pattern)) = flood_match
             && sample.reaction != Reaction::Wanted
         {
@@ -52,8 +63,6 @@ impl Detector {
             return;
         }
 
-        let is_welcome = sample.reaction.is_welcome();
-        let is_from_cluster = self.settings.cluster.contains(packet.source());
         // A host whose address is forged resets each SYN-ACK that it gets. That is no surge.
         let is_welcome_reset = is_welcome && packet.is_reset();
         if !is_from_cluster && !is_welcome_reset {
@@ -87,6 +96,18 @@ impl Detector {
             }
         }
     }
+}
+
+fn add_to_tally(tally: &mut Tally, sample: &Sample, packet: &Packet, nets: Nets, dropper: Option<Dropper>) {
+    let group = PacketGroup { destination: nets.host, prefix: nets.prefix, vector: Vector::of(packet), dropper };
+    let mut packets = f64::from(sample.rate);
+    if sample.is_trickled {
+        // The rule has dropped the other packets that the sample stands for.
+        let dropped = PacketGroup { dropper: Some(Dropper::Mitigation), ..group.clone() };
+        tally.add(dropped, Rate::of(packets - 1.0, sample.length));
+        packets = 1.0;
+    }
+    tally.add(group, Rate::of(packets, sample.length));
 }
 
 /// Parses the sample, and adds the node's reaction.

@@ -1,11 +1,12 @@
-//! Groups the records of one target into attacks, and keeps the start, the end and the peak of each.
+//! Groups the records of one target into attacks, and keeps the description of each up to date.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Ledger;
 use crate::detect::{Peak, Rate};
-use crate::mitigation::record::{Attack, Mitigation, MitigationPhase};
+use crate::mitigation::attack::Attack;
+use crate::mitigation::record::{Mitigation, MitigationPhase};
 
 /// An attack is over after a pause of this length. It resumes if its flood returns while one of its records is active.
 const PAUSE_MS: i64 = 3_000;
@@ -72,14 +73,40 @@ impl Ledger {
             }
             let floods = records().filter(|record| record.escalation.is_none());
             attack.peak = floods.map(|record| record.peak).fold(total_peak.rate(), Rate::max);
-            attack.is_over = now - attack.last_seen > PAUSE_MS || !records().any(Mitigation::is_active);
+            for record in records().filter(|record| !record.is_lifted) {
+                attack.add_vectors(&record.vectors);
+            }
+            attack.service = records().find_map(|record| record.service.clone());
 
-            if !attack.is_over {
+            let is_certain = records().any(|record| record.is_active() && record.certain_attack().is_some());
+            if is_reading_due && is_certain {
+                self.measure_attack(&mut attack, &members, now);
+                total_peak.raise(attack.measurement.map_or_default(|current| current.throughput.arriving));
+            }
+            attack.is_over = now - attack.last_seen > PAUSE_MS || !records().any(Mitigation::is_active);
+            if attack.is_over {
+                attack.measurement = None;
+                attack.advice = None;
+            } else {
+                attack.advice = self.advice(&attack, &members);
                 self.peaks.of_attacks.insert(attack.id.clone(), total_peak);
             }
-            for position in members {
-                self.set_attack(position, &attack);
-            }
+            self.store_attack(attack, &members, now);
+        }
+    }
+
+    /// Copies the attack into its records, and announces a new outcome.
+    fn store_attack(&mut self, mut attack: Attack, members: &[usize], now: i64) {
+        let is_news = self.is_notification_due(&attack, members, now);
+        if is_news {
+            attack.notified = attack.outcome();
+        }
+        for position in members {
+            self.set_attack(*position, &attack);
+        }
+        if is_news {
+            let mut records = members.iter().map(|position| &self.records[*position]);
+            self.changes.outcomes.extend(records.find(|record| record.is_active()).cloned());
         }
     }
 
@@ -135,7 +162,11 @@ impl Ledger {
         if old == attack {
             return;
         }
-        let must_commit = old.is_over || attack.is_over || old.id != attack.id;
+        let must_commit = old.is_over
+            || attack.is_over
+            || old.id != attack.id
+            || old.outcome() != attack.outcome()
+            || old.notified != attack.notified;
         let record =
             if must_commit { self.edit(position) } else { Arc::make_mut(&mut self.records[position]) };
         record.attack = Some(attack.clone());
@@ -152,7 +183,8 @@ fn share_attack(first: &Mitigation, second: &Mitigation, now: i64) -> bool {
         || second_attack.target.contains(&first_attack.target);
     let lasts_until = |record: &Mitigation, began: i64| began < record.ended.unwrap_or(now) + PAUSE_MS;
     let times_overlap = lasts_until(first, second_attack.began) && lasts_until(second, first_attack.began);
-    targets_overlap && times_overlap && !first.is_in_doubt() && !second.is_in_doubt()
+    let may_be_clients = |record: &Mitigation| record.is_in_doubt() || record.is_overload();
+    targets_overlap && times_overlap && !may_be_clients(first) && !may_be_clients(second)
 }
 
 /// Returns the value from which an attack's peak is measured. That is zero for a new attack, whose peak is only an estimate.

@@ -7,7 +7,7 @@ use sluice_policy::Protection;
 use super::{Ledger, Observation};
 use crate::detect::Finding;
 use crate::mine::Pattern;
-use crate::mitigation::record::Mitigation;
+use crate::mitigation::record::{Mitigation, vectors_of};
 use crate::mitigation::source_watch::SOURCES_MS;
 
 /// At `maxMitigations`, a mitigation whose flood has paused for this long makes room for a new one.
@@ -71,9 +71,8 @@ impl Ledger {
 
     /// Like [`Ledger::add_patterns`], for a finding without patterns.
     fn add_unmitigated(&mut self, protection: &Protection, finding: Finding, covering: &[usize], now: i64) {
-        let unmitigated = self.active_positions(|record| {
-            record.protection_uid == protection.object.uid && record.patterns.is_empty()
-        });
+        let unmitigated = self
+            .active_positions(|record| record.protection_uid == protection.object.uid && record.lacks_rule());
         if let Some(&position) = unmitigated.iter().find(|position| covering.contains(position)) {
             self.continue_unmitigated(position, finding, now);
         } else if unmitigated.len() < MAX_UNMITIGATED {
@@ -97,6 +96,7 @@ impl Ledger {
         if are_sources_due && self.records[position].target == finding.target {
             let record = Arc::make_mut(&mut self.records[position]);
             record.sources = finding.sources;
+            record.vectors = vectors_of(&finding.evidence, &[]);
             record.message = finding.remainder;
         }
 

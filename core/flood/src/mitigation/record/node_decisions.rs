@@ -47,11 +47,20 @@ impl Mitigation {
         if !is_approved || self.limit.is_some() {
             return None;
         }
-        let pattern = self.patterns.first()?;
-        let defence =
-            StandbyDefence::ALL.into_iter().find(|defence| pattern.defence() == Some((*defence).into()))?;
-        let (_, destination_port) = pattern.service();
+        let defence = self.defence()?;
+        let (_, destination_port) = self.patterns.first()?.service();
         Some(Approval { target: self.target, defence, vector: self.vector(), destination_port })
+    }
+
+    /// Returns the name of the counter under which the nodes count the drops of its defence.
+    pub fn defence_counter(&self) -> Option<&'static str> {
+        let defence = if self.is_overload() { StandbyDefence::Capacity } else { self.defence()? };
+        Some(defence.counter())
+    }
+
+    fn defence(&self) -> Option<StandbyDefence> {
+        let pattern = self.patterns.first()?;
+        StandbyDefence::ALL.into_iter().find(|defence| pattern.defence() == Some((*defence).into()))
     }
 
     /// Returns its limit, unless the nodes enforce that because a policy states it.

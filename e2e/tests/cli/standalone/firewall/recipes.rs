@@ -107,7 +107,7 @@ fn the_recipes_of_the_guides_work_together() {
     server.machine.machine.inside(connect).expect("the server's own connections to the country work");
 
     let status = server.machine.run("status").succeeds();
-    for problem in ["False", "not applied", "ShadowedByFilter", "FamilyOpen", "InterfaceOpen"] {
+    for problem in ["False", "error:", "ShadowedByFilter", "FamilyOpen", "InterfaceOpen"] {
         assert!(!status.contains(problem), "{status}");
     }
     println!("{}", server.wait_for_output("nodes alone", "set geo"));

@@ -11,7 +11,7 @@ use sluice_plan::Check;
 const TCP_FLAGS_OFFSET: u32 = 13;
 
 /// A packet that passes all tests, and is not exempt, gets the action.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rule {
     pub entry: u16,
     /// The entry's counter slot.
@@ -28,7 +28,7 @@ pub struct Rule {
 }
 
 /// The rule's treatment of the packets that `allowEstablished` passes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Established {
     Ignored,
     /// The rule matches only those.
@@ -37,7 +37,7 @@ pub enum Established {
     Exempt(Decision),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Exemption {
     WithinRate(Charge),
     /// The packet belongs to a flow that the node wants. The number holds the `flow_request` flags of that lookup.
@@ -45,7 +45,7 @@ pub enum Exemption {
 }
 
 /// The rate limit that a rule charges its packets to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Charge {
     pub setting: u16,
     pub key: Field,
@@ -53,7 +53,7 @@ pub struct Charge {
     pub bans: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     Pass,
     Drop,
@@ -121,7 +121,7 @@ impl Rule {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Test {
     /// The field is in one of the ranges, which are sorted and disjoint. There is at least one.
     Ranges(Field, Vec<RangeInclusive<u128>>),

@@ -1,0 +1,206 @@
+//! Reduces the operator's problems to their causes. Each cause appears once, with the objects that it affects.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use sluice_crds::{Kind, ProblemState, reason};
+use sluice_proto::v1::{FailingNode, HealthProblem, ListPoliciesResponse, PolicyStatus};
+
+use super::{Subject, state};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Error,
+    Warning,
+    /// A change is on its way to the nodes.
+    Waiting,
+}
+
+#[derive(Debug)]
+pub struct Cause {
+    pub severity: Severity,
+    /// The objects, nodes or files that have the fault. They are all of one kind.
+    pub subjects: Vec<Subject>,
+    pub reason: String,
+    pub message: String,
+    /// The policies that do not work as written because of it.
+    pub affected: BTreeSet<Subject>,
+}
+
+/// Returns the worst cause first.
+pub fn of(response: &ListPoliciesResponse) -> Vec<Cause> {
+    let mut causes = Causes::default();
+    let policies = response.policies.iter().map(|policy| (Subject::of_policy(policy), policy));
+    let policies: BTreeMap<Subject, &PolicyStatus> = policies.collect();
+
+    for problem in response.health.iter().filter(|problem| state(problem) != ProblemState::Secondary) {
+        let subject = Subject::of(problem);
+        let failing = policies.get(&subject).into_iter().flat_map(|policy| &policy.failing);
+        let rejections = Vec::from_iter(failing.filter(|node| is_rejection(node)));
+        if state(problem) == ProblemState::Rejected && !rejections.is_empty() {
+            for FailingNode { node, reason, message } in rejections {
+                causes
+                    .add(Severity::Error, Subject::node(node), reason, message)
+                    .affected
+                    .insert(subject.clone());
+            }
+        } else {
+            causes.add(severity(problem), subject, &problem.reason, &problem.message);
+        }
+    }
+
+    for (subject, policy) in policies {
+        causes.attribute(subject, policy, response.holds_deletion);
+    }
+    let mut causes = causes.list;
+    causes.sort_by_key(|cause| (cause.severity, is_advice(cause)));
+    causes
+}
+
+#[derive(Default)]
+struct Causes {
+    list: Vec<Cause>,
+    /// The position of each cause, by the kind of its subjects, its reason and its message.
+    positions: HashMap<[String; 3], usize>,
+    /// The subjects that have a cause of their own, other than a warning.
+    explained: BTreeSet<Subject>,
+}
+
+impl Causes {
+    fn add(&mut self, severity: Severity, subject: Subject, reason: &str, message: &str) -> &mut Cause {
+        if severity != Severity::Warning {
+            self.explained.insert(subject.clone());
+        }
+        let key = [subject.kind.as_str(), reason, message].map(str::to_owned);
+        let position = *self.positions.entry(key).or_insert(self.list.len());
+        if position == self.list.len() {
+            self.list.push(Cause {
+                severity,
+                subjects: Vec::new(),
+                reason: reason.to_owned(),
+                message: message.to_owned(),
+                affected: BTreeSet::new(),
+            });
+        }
+        let cause = &mut self.list[position];
+        if !cause.subjects.contains(&subject) {
+            cause.subjects.push(subject);
+        }
+        cause
+    }
+
+    /// Adds the policy to the causes that affect it. A policy that is not Ready for any other reason is a cause itself.
+    fn attribute(&mut self, subject: Subject, policy: &PolicyStatus, holds_deletion: bool) {
+        let is_held = holds_deletion && policy.reason == reason::MASS_DELETION;
+        let mut is_explained = is_held || self.explained.contains(&subject);
+        let unserved = policy.failing.iter().filter(|node| !is_rejection(node));
+        let unserved = Vec::from_iter(unserved.map(|failing| Subject::node(&failing.node)));
+        for cause in self.list.iter_mut().filter(|cause| cause.severity == Severity::Error) {
+            if is_node_fault(&cause.reason) && unserved.iter().any(|node| cause.subjects.contains(node)) {
+                cause.affected.insert(subject.clone());
+            }
+            is_explained |= cause.affected.contains(&subject);
+        }
+
+        // A Service's own condition stands for that of its load balancer.
+        let has_service_cause = subject.kind == Kind::XdpLoadBalancer.name()
+            && self.explained.iter().any(|other| other.is_service_of(&subject));
+        if policy.ready != "True" && !is_explained && !has_service_cause {
+            let is_progress = [reason::PENDING, reason::ROLLING_OUT].contains(&policy.reason.as_str());
+            let severity = if is_progress { Severity::Waiting } else { Severity::Error };
+            self.add(severity, subject, &policy.reason, &policy.message);
+        }
+    }
+}
+
+fn severity(problem: &HealthProblem) -> Severity {
+    let has_stopped = [reason::HALTED, reason::ROLLED_BACK].contains(&problem.reason.as_str());
+    match state(problem) {
+        ProblemState::Warning => Severity::Warning,
+        ProblemState::Pending if !has_stopped => Severity::Waiting,
+        _ => Severity::Error,
+    }
+}
+
+/// Whether the reason says that the node gets no plans at all. The node then has a problem of its own.
+fn is_node_fault(why: &str) -> bool {
+    [reason::UNREACHABLE, reason::NO_AGENT, reason::EPOCH_AHEAD, reason::AGENT_OUTDATED].contains(&why)
+}
+
+fn is_rejection(failing: &FailingNode) -> bool {
+    !is_node_fault(&failing.reason)
+}
+
+/// Whether it is a remark on a filter's rules. Those can stay for months, so they follow the warnings about faults.
+fn is_advice(cause: &Cause) -> bool {
+    cause.severity == Severity::Warning
+        && cause.subjects.iter().all(|subject| subject.kind == Kind::XdpFilter.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(name: &str, why: &str, failing: &[(&str, &str)]) -> PolicyStatus {
+        let failing = failing.iter().map(|(node, why)| FailingNode {
+            node: (*node).to_owned(),
+            reason: (*why).to_owned(),
+            message: format!("because of {why}"),
+        });
+        PolicyStatus {
+            kind: "XdpFilter".to_owned(),
+            name: name.to_owned(),
+            ready: "False".to_owned(),
+            reason: why.to_owned(),
+            failing: failing.collect(),
+            ..PolicyStatus::default()
+        }
+    }
+
+    fn problem(kind: &str, name: &str, state: ProblemState, why: &str) -> HealthProblem {
+        HealthProblem {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            state: state.to_string(),
+            reason: why.to_owned(),
+            ..HealthProblem::default()
+        }
+    }
+
+    fn summary(policies: Vec<PolicyStatus>, health: Vec<HealthProblem>) -> Vec<String> {
+        let names =
+            |subjects: Vec<&Subject>| Vec::from_iter(subjects.iter().map(|subject| &*subject.name)).join(",");
+        let causes = of(&ListPoliciesResponse { policies, health, ..ListPoliciesResponse::default() });
+        let line = |cause: &Cause| {
+            let subjects = names(cause.subjects.iter().collect());
+            format!("{subjects} {} [{}]", cause.reason, names(cause.affected.iter().collect()))
+        };
+        causes.iter().map(line).collect()
+    }
+
+    #[test]
+    fn stopped_agents_are_one_cause_for_all_policies() {
+        let down = [("a", reason::UNREACHABLE), ("b", reason::UNREACHABLE)];
+        let policies = ["f", "g"].map(|name| filter(name, reason::UNREACHABLE, &down));
+        let of_nodes =
+            ["a", "b"].map(|name| problem("XdpNode", name, ProblemState::Failed, reason::UNREACHABLE));
+        assert_eq!(summary(policies.into(), of_nodes.into()), ["a,b Unreachable [f,g]"]);
+    }
+
+    #[test]
+    fn a_stopped_agent_does_not_hide_a_rejection_on_another_node() {
+        let failing = [("a", reason::UNREACHABLE), ("b", "InterfaceMissing")];
+        let policies = ["f", "g"].map(|name| filter(name, reason::REJECTED, &failing));
+        let mut health = vec![problem("XdpNode", "a", ProblemState::Failed, reason::UNREACHABLE)];
+        health.extend(
+            ["f", "g"].map(|name| problem("XdpFilter", name, ProblemState::Rejected, "InterfaceMissing")),
+        );
+        assert_eq!(summary(policies.into(), health), ["a Unreachable [f,g]", "b InterfaceMissing [f,g]"]);
+    }
+
+    #[test]
+    fn a_policy_is_its_own_cause_if_the_caller_may_not_see_the_node() {
+        let policies = vec![filter("f", reason::UNREACHABLE, &[("a", reason::UNREACHABLE)])];
+        let health = vec![problem("XdpFilter", "f", ProblemState::Secondary, reason::UNREACHABLE)];
+        assert_eq!(summary(policies, health), ["f Unreachable []"]);
+    }
+}
