@@ -5,9 +5,10 @@ pub mod causes;
 use std::fmt;
 
 use serde_json::{Value, json};
-use sluice_crds::{Kind, ProblemState, abridged, printable, reason};
+use sluice_crds::{Kind, ProblemState, abridged, printable};
 use sluice_index::ServiceKey;
 use sluice_policy::short_list;
+use sluice_problem::Reason;
 use sluice_proto::v1::{HealthProblem, PolicyStatus};
 
 use causes::Cause;
@@ -86,8 +87,8 @@ pub fn cause_line(cause: &Cause) -> String {
 
 /// Whether the operator also sends the cause as a line of `ListPoliciesResponse::problems`.
 pub fn is_unapplied_source(cause: &Cause) -> bool {
-    let is_invalid_source = cause.reason == reason::INVALID && cause.subjects.iter().all(Subject::is_source);
-    is_invalid_source || cause.reason == reason::EPOCH_AHEAD
+    let is_invalid_source = cause.reason == Reason::Invalid && cause.subjects.iter().all(Subject::is_source);
+    is_invalid_source || cause.reason == Reason::EpochAhead
 }
 
 pub fn structured(HealthProblem { kind, namespace, name, reason, message, state }: &HealthProblem) -> Value {

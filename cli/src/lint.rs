@@ -10,7 +10,8 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use sluice_crds::printable;
-use sluice_lint::{Cluster, Reason, Warning, cluster_warning};
+use sluice_lint::{Cluster, Warning, cluster_warning};
+use sluice_problem::Reason;
 
 use crate::args::{Lint, Output};
 use crate::output::{Head, print_line, print_structured, print_table, table, wide_table};
@@ -43,7 +44,7 @@ pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
             report.notes.push(printable(&format!("{policy}: {warning}")).into_owned());
         } else {
             let Warning { rule, reason, message } = warning;
-            report.warnings.push(Line { policy, rule, reason: reason.as_str(), message });
+            report.warnings.push(Line { policy, rule, reason: reason.name(), message });
         }
     }
 
@@ -121,7 +122,7 @@ mod tests {
             no_kubernetes: false,
         }) {
             Ok(policies) => {
-                warnings(&policies, &[], true).iter().map(|(_, warning)| warning.reason.as_str()).collect()
+                warnings(&policies, &[], true).iter().map(|(_, warning)| warning.reason.name()).collect()
             }
             Err(error) => error.to_string(),
         }

@@ -77,7 +77,7 @@ pub use bgp_peer::{
 };
 pub use capacity::{Capacity, MAX_NEW_FLOWS, ProtectedService};
 pub use cidr::{Cidr, IpAddress, PrefixOrSet, RouterAddress};
-pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
+pub use condition::{Condition, MAX_CONDITIONS, condition_type};
 pub use duration::Duration;
 pub use empty_fields::{with_applied_empty_fields, with_applied_empty_selection};
 pub use feed::{Feed, FeedFormat, FeedInterval, FeedUrl, Growth, MAX_FEED_BYTES, Percent};

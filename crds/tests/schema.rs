@@ -151,13 +151,39 @@ fn kinds_have_their_names_and_columns() {
         let columns = definition["spec"]["versions"][0]["additionalPrinterColumns"].as_array().unwrap();
         columns.iter().map(|column| column["name"].as_str().unwrap().to_owned()).collect()
     };
-    assert_eq!(columns(Kind::XdpFilter), ["Mode", "Rules", "Nodes", "Ready", "Reason", "Generation", "Observed", "Hash", "Age"]);
+    assert_eq!(
+        columns(Kind::XdpFilter),
+        ["Mode", "Rules", "Nodes", "Ready", "Reason", "Generation", "Observed", "Hash", "Age"]
+    );
     assert_eq!(
         columns(Kind::XdpLoadBalancer),
-        ["Addresses", "Announcer", "Healthy", "Nodes", "Ready", "Reason", "Generation", "Observed", "Hash", "Age"]
+        [
+            "Addresses",
+            "Announcer",
+            "Healthy",
+            "Nodes",
+            "Ready",
+            "Reason",
+            "Generation",
+            "Observed",
+            "Hash",
+            "Age"
+        ]
     );
     assert_eq!(
         columns(Kind::XdpAddressSet),
-        ["Entries", "Prefixes", "Nodes", "Ready", "Reason", "Generation", "Observed", "Bytes", "Fetched", "Hash", "Age"]
+        [
+            "Entries",
+            "Prefixes",
+            "Nodes",
+            "Ready",
+            "Reason",
+            "Generation",
+            "Observed",
+            "Bytes",
+            "Fetched",
+            "Hash",
+            "Age"
+        ]
     );
 }

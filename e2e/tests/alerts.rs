@@ -9,6 +9,7 @@ use std::time::Duration;
 use regex::Regex;
 use serde_json::{Value, json};
 use sluice_e2e::harness::fleet::Fleet;
+use sluice_problem::Reason;
 use sluice_testkit::process::eventually;
 
 use crate::cli::metrics;
@@ -80,7 +81,7 @@ fn evaluate(series: &[Value], directory: &Path) -> Vec<String> {
 
 #[test]
 fn a_backend_without_its_egress_program_fires_an_alert() {
-    let reason = sluice_datapath::reason::NO_EGRESS_PROGRAM;
+    let reason = Reason::NoEgressProgram;
     let labels =
         format!(r#"kind="XdpLoadBalancer",namespace="shop",name="web",reason="{reason}",state="Warning""#);
     let series = json!({"series": format!("sluice_problem{{{labels}}}"), "values": "1x20"});

@@ -1,6 +1,7 @@
 //! The signed plan on a node: its expiry schedule, address sets, commit-confirm state and copy on disk.
 
 pub mod commit_confirm;
+pub mod failure;
 pub mod lost_interfaces;
 pub mod manifests;
 pub mod policies;

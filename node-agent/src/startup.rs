@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use sluice_balance::forwarding::Detours;
-use sluice_datapath::{Applied, Datapath, Problem, State, reason};
+use sluice_datapath::{Applied, Datapath, State};
 use sluice_netdev::{Facts, Netlink};
 use sluice_plan::{NodePlan, PolicyRef};
+use sluice_problem::{Problem, Reason};
 use tokio::time::timeout;
 
 use crate::Config;
@@ -19,6 +20,7 @@ use crate::engine::{RestoredPlan, Started, endpoints};
 use crate::host::interfaces;
 use crate::host::known_devices::KnownDevices;
 use crate::plan::commit_confirm::{self, Confirmation};
+use crate::plan::failure::PlanFailure;
 use crate::plan::manifests::Manifests;
 use crate::plan::schedule::now;
 use crate::plan::sets;
@@ -116,7 +118,9 @@ fn log_restored(restored: &RestoredPlan, took: Duration) {
             tracing::info!(%epoch, %hash, took_ms, "restored the stored plan");
             log_problems(applied);
         }
-        Err(problem) => tracing::error!(%epoch, %hash, reason = problem.reason, "{}", problem.detail),
+        Err(PlanFailure { problem, .. }) => {
+            tracing::error!(%epoch, %hash, reason = %problem.reason, "{}", problem.message)
+        }
     }
 }
 
@@ -124,9 +128,9 @@ fn log_restored(restored: &RestoredPlan, took: Duration) {
 fn log_problems(applied: &Applied) {
     for outcome in &applied.policies {
         let PolicyRef { kind, name, .. } = &outcome.policy;
-        let failures = outcome.problems.iter().filter(|problem| problem.reason != reason::PENDING);
-        for Problem { reason, detail, .. } in failures {
-            tracing::error!(reason, "{kind}/{name} of the stored plan is not fully enforced: {detail}");
+        let failures = outcome.problems.iter().filter(|problem| problem.reason != Reason::Pending);
+        for Problem { reason, message } in failures {
+            tracing::error!(%reason, "{kind}/{name} of the stored plan is not fully enforced: {message}");
         }
     }
 }
@@ -162,15 +166,15 @@ async fn restore(
     let manifests = Arc::new(manifests);
     let set_manifests = manifests.clone();
 
-    let adopt = move |datapath: &mut Datapath| -> Result<Applied, Problem> {
-        datapath.set_node_addresses(addresses).map_err(|error| Problem::from(&error))?;
-        datapath.set_control_peers(peers).map_err(|error| Problem::from(&error))?;
-        datapath.set_next_hops(next_hops).map_err(|error| Problem::from(&error))?;
+    let adopt = move |datapath: &mut Datapath| -> Result<Applied, PlanFailure> {
+        datapath.set_node_addresses(addresses)?;
+        datapath.set_control_peers(peers)?;
+        datapath.set_next_hops(next_hops)?;
         let stored_detours = store.get(DETOURS).unwrap_or_default().unwrap_or_default();
         let detours = Detours::at_start(&adopted, stored_detours);
-        datapath.set_detours(detours).map_err(|error| Problem::from(&error))?;
+        datapath.set_detours(detours)?;
         sets::offer(datapath, &store, &adopted, &set_manifests, &Manifests::new())?;
-        let applied = datapath.adopt(&adopted, &interfaces).map_err(|error| Problem::from(&error))?;
+        let applied = datapath.adopt(&adopted, &interfaces)?;
 
         let persist_result = store.update(|update| {
             update.put(&DATAPATH, datapath.state())?;

@@ -12,10 +12,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_balance::leader::Assignment;
-use sluice_crds::reason;
-use sluice_index::{Desired, Snapshot};
+use sluice_index::{Desired, Monotonic, Snapshot};
 use sluice_plan::Epoch;
 use sluice_policy::AddressPool;
+use sluice_problem::{Problem, Reason};
 use sluice_raft::{Blob, Bytes, State};
 use sluice_status::NodeRegistry;
 use tokio::sync::mpsc;
@@ -89,7 +89,7 @@ impl AddressOwners {
         snapshot: &Snapshot,
         desired: &Desired,
         registry: &NodeRegistry,
-        now: i64,
+        now: Monotonic,
     ) -> bool {
         let blocks = blocks(snapshot);
         self.assignments.retain(|prefix, _| blocks.contains_key(prefix));
@@ -104,7 +104,7 @@ impl AddressOwners {
                 (name.as_str(), suitability(node, &addresses, snapshot.is_out_of_service(name), is_alive))
             });
             let assignment = self.assignments.entry(prefix).or_default();
-            assignment.update(&suitabilities.collect(), seed, now);
+            assignment.update(&suitabilities.collect(), seed, now.0);
             let Some(node) = assignment.node() else {
                 self.unassigned.extend(addresses);
                 continue;
@@ -122,8 +122,8 @@ impl AddressOwners {
     }
 
     /// Returns the monotonic time at which a choice may change without an event.
-    pub fn next_deadline(&self, now: i64) -> Option<i64> {
-        let moves = self.assignments.values().filter_map(Assignment::next_deadline);
+    pub fn next_deadline(&self, now: Monotonic) -> Option<Monotonic> {
+        let moves = self.assignments.values().filter_map(Assignment::next_deadline).map(Monotonic);
         moves.chain(self.liveness.next_check(now)).min()
     }
 
@@ -189,20 +189,24 @@ impl AddressOwners {
         addresses.iter().filter_map(with_node).collect()
     }
 
-    /// Returns a reason and a message if the address waits for its webhook.
-    pub fn unconfirmed(&self, address: IpAddr) -> Option<(&'static str, String)> {
+    /// Returns the problem if the address waits for its webhook.
+    pub fn unconfirmed(&self, address: IpAddr) -> Option<Problem> {
         if self.unassigned.contains(&address) {
-            return Some((reason::PENDING, format!("waiting for a node that can serve {address}")));
+            return Some(Problem::new(
+                Reason::Pending,
+                format!("waiting for a node that can serve {address}"),
+            ));
         }
         let Owner { node, .. } = self.owners.0.get(&address).filter(|owner| !owner.is_confirmed)?;
         Some(match self.failures.get(&address) {
-            Some(error) => (
-                reason::NOT_ANNOUNCED,
+            Some(error) => Problem::new(
+                Reason::NotAnnounced,
                 format!("the pool's webhook has not moved {address} to node {node}: {error}"),
             ),
-            None => {
-                (reason::PENDING, format!("waiting for the pool's webhook to move {address} to node {node}"))
-            }
+            None => Problem::new(
+                Reason::Pending,
+                format!("waiting for the pool's webhook to move {address} to node {node}"),
+            ),
         })
     }
 }

@@ -1,19 +1,26 @@
-//! The wall clock and a monotonic clock, both in Unix milliseconds.
+//! The wall clock and a monotonic clock.
 
 use std::sync::LazyLock;
 
+use sluice_index::Monotonic;
 use tokio::time::Instant;
 
-/// Simultaneous readings of both clocks, in Unix milliseconds.
+/// Simultaneous readings of both clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Timestamps {
-    pub monotonic: i64,
+    pub monotonic: Monotonic,
+    /// Unix milliseconds.
     pub wall: i64,
 }
 
 impl Timestamps {
     pub fn now() -> Timestamps {
-        Timestamps { monotonic: monotonic_ms(), wall: now() }
+        Timestamps { monotonic: monotonic_now(), wall: now() }
+    }
+
+    /// Converts a time to Unix milliseconds.
+    pub fn to_wall(self, time: Monotonic) -> i64 {
+        self.wall - (self.monotonic - time)
     }
 }
 
@@ -29,15 +36,13 @@ pub fn now() -> i64 {
     wall()
 }
 
-/// Returns Unix milliseconds that are unaffected by changes of the system clock. Use it for durations, such as node timeouts
-/// and the hold time of a wave.
-pub fn monotonic_ms() -> i64 {
+pub fn monotonic_now() -> Monotonic {
     #[cfg(test)]
     if let Some(simulated) = crate::simulation::steady() {
-        return simulated;
+        return Monotonic(simulated);
     }
     let (origin, wall_at_origin) = &*STARTED;
-    wall_at_origin.saturating_add(i64::try_from(origin.elapsed().as_millis()).unwrap_or(i64::MAX))
+    Monotonic(*wall_at_origin) + i64::try_from(origin.elapsed().as_millis()).unwrap_or(i64::MAX)
 }
 
 fn wall() -> i64 {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use sluice_crds::Kind;
 use sluice_index::rollout::NodeObservation;
-use sluice_index::{Desired, Index, ObjectKey, Problem};
+use sluice_index::{Desired, Index, ObjectKey, SourceError};
 use sluice_plan::{Epoch, Hash};
 use sluice_policy::{AddressPool, Balancer, Protection};
 use sluice_status::{Announcers, Counters, Detail, NodeCounts, NodeState, StatusInput, count_nodes};
@@ -73,7 +73,7 @@ pub struct FleetStatus {
     pub node_class: BTreeMap<String, String>,
     /// The hash of each class's desired plan.
     pub(crate) class_plans: BTreeMap<String, Hash>,
-    pub problems: Vec<Problem>,
+    pub problems: Vec<SourceError>,
     /// Nodes that enforce an epoch that this store never committed.
     pub ahead: BTreeMap<String, AheadNode>,
     /// The objects that nodes keep from a lost store.
@@ -205,12 +205,12 @@ pub fn build(
 }
 
 /// Lists the source's problems. Held deletions are included, because a deleted object has no status that users can read.
-fn problems(index: &Index) -> impl Iterator<Item = Problem> {
-    let blocked = index.state().mass_deletion().map(|gone| Problem {
+fn problems(index: &Index) -> impl Iterator<Item = SourceError> {
+    let blocked = index.state().mass_deletion().map(|gone| SourceError {
         place: format!("the deletion of {gone} objects that disappeared at once"),
         message: "waits for `kubectl sluice confirm-deletion`".to_owned(),
     });
-    let replaced = index.stand_ins().iter().map(|(old, new)| Problem {
+    let replaced = index.stand_ins().iter().map(|(old, new)| SourceError {
         place: format!("the deletion of {old}"),
         message: format!(
             "waits until its replacement {new} works: correct that, or run `kubectl sluice confirm-deletion`"
@@ -219,8 +219,8 @@ fn problems(index: &Index) -> impl Iterator<Item = Problem> {
     index.problems().iter().cloned().chain(blocked).chain(replaced).chain(index.admin_host_problems())
 }
 
-pub fn ahead_problem((name, node): (&String, &AheadNode)) -> Problem {
-    Problem { place: format!("node {name}"), message: node.message() }
+pub fn ahead_problem((name, node): (&String, &AheadNode)) -> SourceError {
+    SourceError { place: format!("node {name}"), message: node.message() }
 }
 
 #[cfg(test)]

@@ -13,15 +13,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_checkpoint::Risk;
-use sluice_crds::{Kind, reason};
-use sluice_index::ObjectKey;
+use sluice_crds::Kind;
+use sluice_index::{Monotonic, ObjectKey};
+use sluice_problem::Reason;
 use sluice_status::{NO_AGENT_MESSAGE, count_node, node_status};
 
 use crate::fleet_status::{FleetStatus, ahead_problem};
-pub use problem::{Health, Problem, State, Subject};
+pub use problem::{FleetProblem, Health, Readiness, State, Subject};
 
-/// `now` is the time on the monotonic clock, in milliseconds.
-pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
+pub fn of_fleet(status: &FleetStatus, now: Monotonic) -> Health {
     let mut health = Health::default();
     add_api_server(&mut health, status);
     add_checkpoint(&mut health, status);
@@ -34,7 +34,7 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
         health.add(
             &Subject::Source(problem.place.clone()),
             State::Invalid,
-            reason::INVALID,
+            Reason::Invalid,
             &problem.message,
         );
     }
@@ -52,7 +52,7 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
 
     if !status.all_known {
         // Until the nodes and their labels are known, every selector can seem to match nothing.
-        let unmatched = health.problems.iter_mut().filter(|problem| problem.reason == reason::NO_NODES);
+        let unmatched = health.problems.iter_mut().filter(|problem| problem.reason == Reason::NoNodes);
         for problem in unmatched {
             problem.state = State::Secondary;
         }
@@ -62,7 +62,7 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
 }
 
 /// Returns the problems of one node, and those that its policies have there.
-pub fn of_node(status: &FleetStatus, name: &str, now: i64) -> Vec<Problem> {
+pub fn of_node(status: &FleetStatus, name: &str, now: Monotonic) -> Vec<FleetProblem> {
     let mut health = Health::default();
     add_api_server(&mut health, status);
     add_node(&mut health, status, name, now);
@@ -82,7 +82,7 @@ pub fn of_node(status: &FleetStatus, name: &str, now: i64) -> Vec<Problem> {
 /// Returns the addresses of the unreachable nodes.
 ///
 /// A new leader has no report from a node that is down, so the Node object counts too.
-fn unreachable_addresses(status: &FleetStatus, now: i64) -> BTreeSet<IpAddr> {
+fn unreachable_addresses(status: &FleetStatus, now: Monotonic) -> BTreeSet<IpAddr> {
     let mut addresses = BTreeSet::new();
     for (name, node) in status.nodes.iter().filter(|(_, node)| node.is_unreachable(now)) {
         addresses.extend(node.facts.addresses.iter().filter_map(|text| text.parse::<IpAddr>().ok()));
@@ -96,7 +96,7 @@ fn add_api_server(health: &mut Health, status: &FleetStatus) {
         let message = format!(
             "the operator cannot read the API server, so it misses edits and changes of pods: {error}"
         );
-        health.add(&Subject::ApiServer, State::Failed, reason::UNREACHABLE, &message);
+        health.add(&Subject::ApiServer, State::Failed, Reason::Unreachable, &message);
     }
 }
 
@@ -107,19 +107,23 @@ fn add_checkpoint(health: &mut Health, status: &FleetStatus) {
     let (state, reason, message) = match &status.checkpoint_risk {
         None => return,
         Some(Risk::Large(percent @ ..100)) => {
-            (State::Warning, "NearLimit", format!("{}: {fix}", size(percent)))
+            (State::Warning, Reason::NearLimit, format!("{}: {fix}", size(percent)))
         }
         Some(Risk::Large(percent)) => {
             let effect = "so a new pod would start without it";
             (
                 State::Failed,
-                "TooLarge",
+                Reason::TooLarge,
                 format!("{}, {effect}: shorten the address lists, then {fix}", size(percent)),
             )
         }
         Some(Risk::Unsaved(error)) => {
             let state = if status.source.api_error.is_some() { State::Secondary } else { State::Failed };
-            (state, "NotSaved", format!("a new operator pod would continue from an outdated state: {error}"))
+            (
+                state,
+                Reason::NotSaved,
+                format!("a new operator pod would continue from an outdated state: {error}"),
+            )
         }
     };
     health.add(&Subject::Checkpoint, state, reason, &message);
@@ -134,7 +138,7 @@ fn add_admin_hosts(health: &mut Health, status: &FleetStatus) {
             health.add(
                 &subject,
                 State::Warning,
-                reason::LAST_GOOD,
+                Reason::LastGood,
                 &format!("using its last addresses: {error}"),
             );
         }
@@ -148,23 +152,27 @@ fn add_webhooks(health: &mut Health, status: &FleetStatus) {
             health.add(
                 &subject,
                 State::Warning,
-                "NotNotified",
+                Reason::NotNotified,
                 &format!("its last message was lost: {error}"),
             );
         }
     }
 }
 
-fn add_node(health: &mut Health, status: &FleetStatus, name: &str, now: i64) {
+fn add_node(health: &mut Health, status: &FleetStatus, name: &str, now: Monotonic) {
     let subject = Subject::Object(ObjectKey::new(Kind::XdpNode, "", name));
     let Some(node) = status.nodes.get(name) else {
-        health.readiness.push((subject.clone(), false, reason::NO_AGENT.to_owned()));
-        health.add(&subject, State::Failed, reason::NO_AGENT, NO_AGENT_MESSAGE);
+        health.readiness.push(Readiness {
+            subject: subject.clone(),
+            is_ready: false,
+            reason: Reason::NoAgent,
+        });
+        health.add(&subject, State::Failed, Reason::NoAgent, NO_AGENT_MESSAGE);
         return;
     };
     for ready in node_status(node, &[], jiff::Timestamp::UNIX_EPOCH, now).conditions {
         if !health.record(&subject, &ready) {
-            health.add(&subject, State::Failed, &ready.reason, &ready.message);
+            health.add(&subject, State::Failed, Reason::named(&ready.reason), &ready.message);
         }
     }
     if node.connected && !node.facts.disk_fault.is_empty() {
@@ -172,6 +180,6 @@ fn add_node(health: &mut Health, status: &FleetStatus, name: &str, now: i64) {
             "the node enforces its policies, but a reboot would lose their latest changes: {}",
             node.facts.disk_fault
         );
-        health.add(&subject, State::Warning, "StateNotKept", &message);
+        health.add(&subject, State::Warning, Reason::StateNotKept, &message);
     }
 }

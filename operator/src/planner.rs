@@ -44,10 +44,11 @@ use std::sync::Arc;
 
 use sluice_abi::MAX_SETS;
 use sluice_address_set::{Manifest, Shard};
-use sluice_crds::{Kind, reason};
+use sluice_crds::Kind;
 use sluice_index::{Class, Rejection, Snapshot};
 use sluice_plan::{Hash, NodeSampling};
 use sluice_policy::{Balancer, Filter, ObjectRef};
+use sluice_problem::{Problem, Reason};
 use sluice_proto::timetable_of;
 use sluice_raft::{
     Bytes, ClassKey, ClassPlan, Command, PlanPolicies, Schemas, State, Successors, set_name, shard_key,
@@ -81,16 +82,16 @@ pub struct FleetPlan {
     pub set_hashes: BTreeMap<String, Hash>,
     pub rings: AllRings,
     pub drains: AllDrains,
-    /// By policy uid: (reason, message).
-    pub rejections: BTreeMap<String, (String, String)>,
+    /// By policy uid.
+    pub rejections: BTreeMap<String, Problem>,
     /// By node, why its plan is not its class's.
     pub degraded: BTreeMap<String, DegradedPlan>,
     /// The earlier versions of filters that some plans contain, by uid and generation.
     pub kept_filters: BTreeMap<(String, i64), Arc<Filter>>,
     /// By node, the earlier contents of the sets that have outgrown it.
     pub earlier_sets: BTreeMap<String, EarlierSets>,
-    /// The objects that a class omits because of the CNI or an older object: (reason, message) by class and uid.
-    pub unfit: BTreeMap<(String, String), (String, String)>,
+    /// The objects that a class omits because of the CNI or an older object, by class and uid.
+    pub unfit: BTreeMap<(String, String), Problem>,
 }
 
 impl FleetPlan {
@@ -191,7 +192,7 @@ impl FleetPlan {
     pub fn active_filters(&self) -> impl Iterator<Item = &Filter> {
         let is_active = move |filter: &&Filter| match self.rejections.get(&filter.object.uid) {
             // The rejection concerns a newer version with missing sets. This earlier version stays active.
-            Some((reason, _)) if reason == reason::UNKNOWN_SET => true,
+            Some(problem) if problem.reason == Reason::UnknownSet => true,
             Some(_) => self.has_a_node(&filter.object),
             None => true,
         };
@@ -321,8 +322,8 @@ pub fn missing_shards<'a>(
     batches
 }
 
-/// Returns the reason and the message for each version that is rejected because of other objects, by uid.
-fn rejections(snapshot: &Snapshot) -> BTreeMap<String, (String, String)> {
-    let describe = |rejection: &Rejection| (rejection.reason().to_owned(), rejection.to_string());
+/// Returns the problem of each version that is rejected because of other objects, by uid.
+fn rejections(snapshot: &Snapshot) -> BTreeMap<String, Problem> {
+    let describe = |rejection: &Rejection| Problem::new(rejection.reason(), rejection.to_string());
     snapshot.rejected.iter().map(|(uid, rejection)| (uid.clone(), describe(rejection))).collect()
 }

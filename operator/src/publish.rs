@@ -20,7 +20,7 @@ use sluice_status::{EventBuilder, EventQueue, NodeState, StatusDiff, WriteRateLi
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 use crate::fleet_status::FleetStatus;
 use cache::{StatusCache, StatusUpdate};
 use round_robin::{interleave, starting_after};
@@ -211,7 +211,7 @@ impl Publisher {
     /// Returns the next updates for nodes. It stops when the due ones fill one second of the rate limit.
     fn nodes(&mut self, fleet_status: &FleetStatus) -> Vec<StatusUpdate> {
         let now = jiff::Timestamp::now();
-        let monotonic = monotonic_ms();
+        let monotonic = monotonic_now();
         let mut unwritten = Vec::new();
         let mut due = 0;
         for (name, node) in starting_after(&fleet_status.nodes, self.last_node.as_ref()) {

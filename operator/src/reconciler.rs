@@ -37,7 +37,7 @@ use sluice_distribute::Flows;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
 use sluice_index::rollout::NodeObservation;
-use sluice_index::{Desired, Index, IndexState};
+use sluice_index::{Desired, Index, IndexState, Monotonic};
 use sluice_plan::Epoch;
 use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, State};
 use sluice_status::JOINING_MS;
@@ -47,7 +47,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::address_owners::AddressOwners;
 use crate::change_trace::{ChangeTracker, versions};
-use crate::clock::{Timestamps, monotonic_ms, now};
+use crate::clock::{Timestamps, monotonic_now, now};
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
@@ -316,7 +316,7 @@ impl Reconciler {
         self.index.set_held_backends(planner::held_backends(committed));
         self.index.set_has_kept_objects(self.takeover.keeps_objects());
         self.takeover.complete_past_deletions(&mut self.index, &self.agents);
-        self.index.begin_rollouts(monotonic_ms());
+        self.index.begin_rollouts(monotonic_now());
         self.takeover.keep_filters_of_lost_store(&mut self.index, &self.agents, committed);
     }
 
@@ -381,7 +381,7 @@ impl Reconciler {
     async fn take_over(&mut self) -> Result<(), ProposeError> {
         let raft = self.leadership.raft();
         self.takeover.compare_with_lost_plans(raft, &self.index, self.plans.current(), &mut self.agents);
-        if self.takeover.is_due(raft, &self.index, &self.agents, monotonic_ms()) {
+        if self.takeover.is_due(raft, &self.index, &self.agents, monotonic_now()) {
             self.takeover.admit_waiting_nodes(&self.leadership).await?;
         }
         Ok(())
@@ -478,7 +478,7 @@ impl Reconciler {
     }
 
     /// Returns the monotonic time at which the fleet status next changes without an event.
-    fn next_status_deadline(&self, at: Timestamps) -> Option<i64> {
+    fn next_status_deadline(&self, at: Timestamps) -> Option<Monotonic> {
         let now = at.monotonic;
         // `since` is a wall-clock time, so the remaining wait is added to the monotonic time.
         let joining_ends =

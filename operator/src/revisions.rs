@@ -87,7 +87,7 @@ mod tests {
 
     use serde_json::json;
     use sluice_crds::Kind;
-    use sluice_index::Desired;
+    use sluice_index::{Desired, Monotonic};
 
     use super::*;
 
@@ -104,7 +104,7 @@ mod tests {
         let objects =
             [(ObjectKey::new(Kind::XdpFilter, "", "edge"), Arc::new(Object::Filter(filter)))].into();
         index.update(Arc::new(Desired { synced: true, objects, ..Desired::default() }));
-        index.begin_rollouts(0);
+        index.begin_rollouts(Monotonic(0));
     }
 
     fn keep(index: &Index, committed: &mut State, now: i64) {

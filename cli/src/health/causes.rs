@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use sluice_crds::{Kind, ProblemState, reason};
+use sluice_crds::{Kind, ProblemState};
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::{FailingNode, HealthProblem, ListPoliciesResponse, PolicyStatus};
 
 use super::{Subject, state};
@@ -20,7 +21,7 @@ pub struct Cause {
     pub severity: Severity,
     /// The objects, nodes or files that have the fault. They are all of one kind.
     pub subjects: Vec<Subject>,
-    pub reason: String,
+    pub reason: Reason,
     pub message: String,
     /// The policies that do not work as written because of it.
     pub affected: BTreeSet<Subject>,
@@ -60,24 +61,25 @@ pub fn of(response: &ListPoliciesResponse) -> Vec<Cause> {
 struct Causes {
     list: Vec<Cause>,
     /// The position of each cause, by the kind of its subjects, its reason and its message.
-    positions: HashMap<[String; 3], usize>,
+    positions: HashMap<(String, Reason, String), usize>,
     /// The subjects that have a cause of their own, other than a warning.
     explained: BTreeSet<Subject>,
 }
 
 impl Causes {
     fn add(&mut self, severity: Severity, subject: Subject, reason: &str, message: &str) -> &mut Cause {
+        let Problem { reason, message } = Problem::received(reason, message);
         if severity != Severity::Warning {
             self.explained.insert(subject.clone());
         }
-        let key = [subject.kind.as_str(), reason, message].map(str::to_owned);
+        let key = (subject.kind.clone(), reason, message.clone());
         let position = *self.positions.entry(key).or_insert(self.list.len());
         if position == self.list.len() {
             self.list.push(Cause {
                 severity,
                 subjects: Vec::new(),
-                reason: reason.to_owned(),
-                message: message.to_owned(),
+                reason,
+                message,
                 affected: BTreeSet::new(),
             });
         }
@@ -90,12 +92,12 @@ impl Causes {
 
     /// Adds the policy to the causes that affect it. A policy that is not Ready for any other reason is a cause itself.
     fn attribute(&mut self, subject: Subject, policy: &PolicyStatus, holds_deletion: bool) {
-        let is_held = holds_deletion && policy.reason == reason::MASS_DELETION;
+        let is_held = holds_deletion && Reason::named(&policy.reason) == Reason::MassDeletion;
         let mut is_explained = is_held || self.explained.contains(&subject);
         let unserved = policy.failing.iter().filter(|node| !is_rejection(node));
         let unserved = Vec::from_iter(unserved.map(|failing| Subject::node(&failing.node)));
         for cause in self.list.iter_mut().filter(|cause| cause.severity == Severity::Error) {
-            if is_node_fault(&cause.reason) && unserved.iter().any(|node| cause.subjects.contains(node)) {
+            if is_node_fault(cause.reason) && unserved.iter().any(|node| cause.subjects.contains(node)) {
                 cause.affected.insert(subject.clone());
             }
             is_explained |= cause.affected.contains(&subject);
@@ -105,7 +107,7 @@ impl Causes {
         let has_service_cause = subject.kind == Kind::XdpLoadBalancer.name()
             && self.explained.iter().any(|other| other.is_service_of(&subject));
         if policy.ready != "True" && !is_explained && !has_service_cause {
-            let is_progress = [reason::PENDING, reason::ROLLING_OUT].contains(&policy.reason.as_str());
+            let is_progress = [Reason::Pending, Reason::RollingOut].contains(&Reason::named(&policy.reason));
             let severity = if is_progress { Severity::Waiting } else { Severity::Error };
             self.add(severity, subject, &policy.reason, &policy.message);
         }
@@ -113,7 +115,7 @@ impl Causes {
 }
 
 fn severity(problem: &HealthProblem) -> Severity {
-    let has_stopped = [reason::HALTED, reason::ROLLED_BACK].contains(&problem.reason.as_str());
+    let has_stopped = [Reason::Halted, Reason::RolledBack].contains(&Reason::named(&problem.reason));
     match state(problem) {
         ProblemState::Warning => Severity::Warning,
         ProblemState::Pending if !has_stopped => Severity::Waiting,
@@ -122,12 +124,12 @@ fn severity(problem: &HealthProblem) -> Severity {
 }
 
 /// Whether the reason says that the node gets no plans at all. The node then has a problem of its own.
-fn is_node_fault(why: &str) -> bool {
-    [reason::UNREACHABLE, reason::NO_AGENT, reason::EPOCH_AHEAD, reason::AGENT_OUTDATED].contains(&why)
+fn is_node_fault(why: Reason) -> bool {
+    [Reason::Unreachable, Reason::NoAgent, Reason::EpochAhead, Reason::AgentOutdated].contains(&why)
 }
 
 fn is_rejection(failing: &FailingNode) -> bool {
-    !is_node_fault(&failing.reason)
+    !is_node_fault(Reason::named(&failing.reason))
 }
 
 /// Whether it is a remark on a filter's rules. Those can stay for months, so they follow the warnings about faults.
@@ -179,18 +181,17 @@ mod tests {
 
     #[test]
     fn stopped_agents_are_one_cause_for_all_policies() {
-        let down = [("a", reason::UNREACHABLE), ("b", reason::UNREACHABLE)];
-        let policies = ["f", "g"].map(|name| filter(name, reason::UNREACHABLE, &down));
-        let of_nodes =
-            ["a", "b"].map(|name| problem("XdpNode", name, ProblemState::Failed, reason::UNREACHABLE));
+        let down = [("a", "Unreachable"), ("b", "Unreachable")];
+        let policies = ["f", "g"].map(|name| filter(name, "Unreachable", &down));
+        let of_nodes = ["a", "b"].map(|name| problem("XdpNode", name, ProblemState::Failed, "Unreachable"));
         assert_eq!(summary(policies.into(), of_nodes.into()), ["a,b Unreachable [f,g]"]);
     }
 
     #[test]
     fn a_stopped_agent_does_not_hide_a_rejection_on_another_node() {
-        let failing = [("a", reason::UNREACHABLE), ("b", "InterfaceMissing")];
-        let policies = ["f", "g"].map(|name| filter(name, reason::REJECTED, &failing));
-        let mut health = vec![problem("XdpNode", "a", ProblemState::Failed, reason::UNREACHABLE)];
+        let failing = [("a", "Unreachable"), ("b", "InterfaceMissing")];
+        let policies = ["f", "g"].map(|name| filter(name, "Rejected", &failing));
+        let mut health = vec![problem("XdpNode", "a", ProblemState::Failed, "Unreachable")];
         health.extend(
             ["f", "g"].map(|name| problem("XdpFilter", name, ProblemState::Rejected, "InterfaceMissing")),
         );
@@ -199,8 +200,8 @@ mod tests {
 
     #[test]
     fn a_policy_is_its_own_cause_if_the_caller_may_not_see_the_node() {
-        let policies = vec![filter("f", reason::UNREACHABLE, &[("a", reason::UNREACHABLE)])];
-        let health = vec![problem("XdpFilter", "f", ProblemState::Secondary, reason::UNREACHABLE)];
+        let policies = vec![filter("f", "Unreachable", &[("a", "Unreachable")])];
+        let health = vec![problem("XdpFilter", "f", ProblemState::Secondary, "Unreachable")];
         assert_eq!(summary(policies, health), ["f Unreachable []"]);
     }
 }

@@ -2,8 +2,9 @@
 
 use ipnet::IpNet;
 use sluice_admit::{Claim, Taken, grant_claims};
-use sluice_lint::{Reason, Warning};
+use sluice_lint::Warning;
 use sluice_policy::AddressPool;
+use sluice_problem::Reason;
 
 use crate::policies::Policies;
 

@@ -1,9 +1,10 @@
 //! Warns about pool addresses and capacities that would not work as written.
 
 use ipnet::IpNet;
-use sluice_lint::{Reason, Warning};
+use sluice_lint::Warning;
 use sluice_plan::{Capacity, FailsafeEntry, Fleet};
 use sluice_policy::AddressPool;
+use sluice_problem::Reason;
 
 use crate::policies::Policies;
 

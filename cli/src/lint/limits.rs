@@ -1,8 +1,9 @@
 //! Warns about filters that exceed a limit of the compiler on some node.
 
 use sluice_compile::{ClassInput, compile, inline_sets};
-use sluice_lint::{Reason, Warning};
+use sluice_lint::Warning;
 use sluice_policy::{Filter, NodeSelector, Protection};
+use sluice_problem::Reason;
 
 use crate::policies::Policies;
 

@@ -20,8 +20,8 @@ use std::collections::VecDeque;
 
 use sluice_policy::short_list;
 use sluice_proto::v1::{
-    AddressReport, DropBatch, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
-    TrafficPoint,
+    AddressReport, DropBatch, ListCountersResponse, ListMitigationsResponse, ListNodesResponse,
+    ListPoliciesResponse, TrafficPoint,
 };
 
 use super::view::{Cause, Notice, OperatorState, Part, Point, RuleSample, Traffic, View};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use sluice_index::{Object, Problem};
+use sluice_index::{Object, SourceError};
 use sluice_policy::ListRef;
 use sluice_sets::ListState;
 use sluice_source::directory::{Directory, Document, FLEET_FILE, Lists, manifest_files, parse_documents};
@@ -128,7 +128,7 @@ fn fleet_in_rendered_chart(directory: &Path, problems: &mut Vec<String>) -> Opti
 }
 
 /// Returns the value, or adds the errors to `problems`.
-pub fn or_report<T>(result: Result<T, Vec<Problem>>, problems: &mut Vec<String>) -> Option<T> {
+pub fn or_report<T>(result: Result<T, Vec<SourceError>>, problems: &mut Vec<String>) -> Option<T> {
     match result {
         Ok(value) => Some(value),
         Err(errors) => {

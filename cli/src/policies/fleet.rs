@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use sluice_index::Problem;
+use sluice_index::SourceError;
 use sluice_plan::Fleet;
 use sluice_plan::protocol::TCP;
 use sluice_source::directory::{FLEET_FILE, lists_failsafe_ports, parse_fleet};
@@ -29,7 +29,7 @@ const OPERATOR_PORT: u16 = 9443;
 const CHART_KEYS: [&str; 5] = ["fleet", "image", "operator", "agent", "services"];
 
 /// Reads a file that must have the configuration.
-pub fn read(name: &Path, text: &str) -> Result<FleetFile, Vec<Problem>> {
+pub fn read(name: &Path, text: &str) -> Result<FleetFile, Vec<SourceError>> {
     let documents = YamlFile::new(name, text).documents().map_err(|problem| vec![problem])?;
     if let Some(parsed) = documents.iter().find_map(|(origin, document)| in_values(origin, document)) {
         return parsed;
@@ -48,7 +48,7 @@ pub fn read(name: &Path, text: &str) -> Result<FleetFile, Vec<Problem>> {
 }
 
 /// Reads the chart's ConfigMap, if the file has it.
-pub fn in_manifests(name: &Path, text: &str) -> Option<Result<FleetFile, Vec<Problem>>> {
+pub fn in_manifests(name: &Path, text: &str) -> Option<Result<FleetFile, Vec<SourceError>>> {
     if !text.contains(FLEET_FILE) {
         return None;
     }
@@ -63,7 +63,7 @@ pub fn in_manifests(name: &Path, text: &str) -> Option<Result<FleetFile, Vec<Pro
 }
 
 /// Reads the configuration from Helm values. Returns `None` if the document has none.
-fn in_values(origin: &Origin, document: &Value) -> Option<Result<FleetFile, Vec<Problem>>> {
+fn in_values(origin: &Origin, document: &Value) -> Option<Result<FleetFile, Vec<SourceError>>> {
     let has_values =
         |path: &&str| CHART_KEYS.iter().any(|key| document.pointer(&format!("{path}/{key}")).is_some());
     let root = VALUES_PATHS.into_iter().find(has_values)?;
@@ -121,16 +121,16 @@ fn move_operator_port(fleet: &mut Fleet, port: u16) {
 }
 
 /// Parses a configuration that is embedded in another file, and gives each error the line of its field in that file.
-fn parse_nested(origin: &Origin, text: &str) -> Result<FleetFile, Vec<Problem>> {
-    let locate = |Problem { message, .. }| {
+fn parse_nested(origin: &Origin, text: &str) -> Result<FleetFile, Vec<SourceError>> {
+    let locate = |SourceError { message, .. }| {
         // The field's path is the last word before the message's first colon.
         let path = message.split(':').next().and_then(|head| head.rsplit(' ').next());
-        Problem { place: origin.place(path.unwrap_or_default()), message }
+        SourceError { place: origin.place(path.unwrap_or_default()), message }
     };
     parse(Path::new(FLEET_FILE), text).map_err(|problems| problems.into_iter().map(locate).collect())
 }
 
-fn parse(name: &Path, text: &str) -> Result<FleetFile, Vec<Problem>> {
+fn parse(name: &Path, text: &str) -> Result<FleetFile, Vec<SourceError>> {
     Ok(FleetFile { fleet: parse_fleet(name, text)?, has_default_ports: !lists_failsafe_ports(name, text) })
 }
 

@@ -6,9 +6,10 @@ use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_crds::printable;
 use sluice_feed::{FeedState, Fetcher, Targets, fetch_once};
-use sluice_lint::{Reason, Warning};
+use sluice_lint::Warning;
 use sluice_plan::Fleet;
 use sluice_policy::{Feed, ListRef, SetDefinition};
+use sluice_problem::Reason;
 use sluice_sets::{AddressList, FeedExceptions, ListState, Resolution, resolve};
 
 use super::Policies;

@@ -1,8 +1,9 @@
 //! Reads the state of a filter's rollout from the operator's status.
 
 use anyhow::bail;
+use sluice_crds::Kind;
 use sluice_crds::RolloutPhase;
-use sluice_crds::{Kind, reason};
+use sluice_problem::Reason;
 use sluice_proto::v1::{ListPoliciesResponse, ListRequest, PolicyStatus, RolloutStatus};
 
 use crate::connect::{Operator, answer};
@@ -40,7 +41,7 @@ pub fn with_rollout(
 /// Whether the operator rejected the latest generation. The rollout status then describes an earlier generation.
 pub fn is_rejected(filter: &PolicyStatus) -> bool {
     let is_older = |rollout| generation(filter, rollout) != filter.generation;
-    [reason::INVALID, reason::UNKNOWN_SET].contains(&filter.reason.as_str())
+    [Reason::Invalid, Reason::UnknownSet].contains(&Reason::named(&filter.reason))
         || filter.rollout.as_ref().is_some_and(is_older)
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use sluice_crds::reason::MASS_DELETION;
+use sluice_problem::Reason;
 use sluice_proto::v1::{ListRequest, PolicyStatus};
 
 use crate::args::Connection;
@@ -24,7 +24,9 @@ pub async fn confirm_deletion(connection: &Connection) -> anyhow::Result<ExitCod
 /// list them. `is_awaited` means that the operator was holding a deletion back.
 fn summary(policies: Option<&[PolicyStatus]>, is_awaited: bool) -> String {
     let was_held = is_awaited
-        || policies.is_none_or(|policies| policies.iter().any(|policy| policy.reason == MASS_DELETION));
+        || policies.is_none_or(|policies| {
+            policies.iter().any(|policy| Reason::named(&policy.reason) == Reason::MassDeletion)
+        });
     let is_being_deleted =
         |policy: &&PolicyStatus| policy.rollout.as_ref().is_some_and(|rollout| rollout.deleted);
     let staged = policies.unwrap_or_default().iter().filter(is_being_deleted);
@@ -61,7 +63,7 @@ mod tests {
             ..PolicyStatus::default()
         };
         let stays = policy("a", "RollingOut", false);
-        let held = policy("b", MASS_DELETION, false);
+        let held = policy("b", "MassDeletion", false);
         let leaves = policy("c", "RollingOut", true);
         assert!(summary(Some(std::slice::from_ref(&stays))).starts_with("no deletion is waiting"));
         let vanished =

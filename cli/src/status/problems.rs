@@ -3,7 +3,8 @@
 use std::io;
 
 use serde_json::{Value, json};
-use sluice_crds::{Kind, printable, reason};
+use sluice_crds::{Kind, printable};
+use sluice_problem::Reason;
 use sluice_proto::v1::ListPoliciesResponse;
 
 use crate::health::causes::{self, Cause, Severity};
@@ -85,19 +86,19 @@ fn next_command(cause: &Cause, installation: &Installation) -> Option<String> {
         Installation::Directory => "kubectl-sluice",
     };
     let is_node = kind == Kind::XdpNode.name();
-    match (cause.reason.as_str(), installation) {
-        (reason::UNREACHABLE | reason::NO_AGENT, Installation::Cluster { namespace }) if is_node => Some(
+    match (cause.reason, installation) {
+        (Reason::Unreachable | Reason::NoAgent, Installation::Cluster { namespace }) if is_node => Some(
             format!("kubectl describe pods --namespace {namespace} --field-selector spec.nodeName={name}"),
         ),
-        (reason::UNREACHABLE, Installation::Directory) if is_node => {
+        (Reason::Unreachable, Installation::Directory) if is_node => {
             Some(format!("on {name}, run: systemctl status 'sluice-*'"))
         }
-        (reason::EPOCH_AHEAD | reason::OBJECTS_KEPT | reason::PLAN_LOST | reason::AGENT_OUTDATED, _) => None,
-        (reason::HALTED | reason::ROLLED_BACK, _) => Some(format!("{sluice} rollout status {name}")),
-        (reason::INVALID, _) if !subject.is_source() && !subject.is_service() => Some(format!("{sluice} lint -f FILE")),
-        (reason::NO_NODES, Installation::Cluster { .. }) => {
-            Some("kubectl get nodes --show-labels".to_owned())
+        (Reason::EpochAhead | Reason::ObjectsKept | Reason::PlanLost | Reason::AgentOutdated, _) => None,
+        (Reason::Halted | Reason::RolledBack, _) => Some(format!("{sluice} rollout status {name}")),
+        (Reason::Invalid, _) if !subject.is_source() && !subject.is_service() => {
+            Some(format!("{sluice} lint -f FILE"))
         }
+        (Reason::NoNodes, Installation::Cluster { .. }) => Some("kubectl get nodes --show-labels".to_owned()),
         _ if cause.severity != Severity::Error => None,
         _ if is_node => Some(format!("{sluice} nodes {name}")),
         (_, Installation::Cluster { .. }) if subject.is_service() || kind == Kind::XdpLoadBalancer.name() => {
@@ -111,7 +112,7 @@ pub fn structured(response: &ListPoliciesResponse, installation: &Installation) 
     let names = |subjects: Vec<&Subject>| Vec::from_iter(subjects.into_iter().map(Subject::to_string));
     let to_json = |cause: &Cause| {
         json!({
-            "severity": label(cause.severity), "subjects": names(cause.subjects.iter().collect()), "reason": cause.reason,
+            "severity": label(cause.severity), "subjects": names(cause.subjects.iter().collect()), "reason": cause.reason.name(),
             "message": cause.message, "affects": names(cause.affected.iter().collect()), "next": next_command(cause, installation),
         })
     };

@@ -8,7 +8,8 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
-use sluice_crds::{Kind, printable, reason};
+use sluice_crds::{Kind, printable};
+use sluice_problem::Reason;
 use sluice_proto::v1::{
     AddressListing, AddressReport, AddressRule, ListRequest, LookUpAddressesRequest, NodeStatus,
     PolicyStatus, RateBan, RateBansResponse,
@@ -112,7 +113,8 @@ fn all_nodes_confirm(policies: &[PolicyStatus], nodes: &[NodeStatus]) -> bool {
     let can_block = |policy: &&PolicyStatus| policy.kind == Kind::XdpFilter.name() || policy.set.is_some();
     // An invalid edit never reaches the nodes, and the answer is about the last valid version.
     let is_on_all_nodes = |policy: &PolicyStatus| {
-        policy.reason == reason::INVALID || policy.programmed + policy.partly_programmed >= policy.desired
+        Reason::named(&policy.reason) == Reason::Invalid
+            || policy.programmed + policy.partly_programmed >= policy.desired
     };
     // A node without facts has never had an agent.
     let has_silent_node = nodes.iter().any(|node| !node.connected && node.facts.is_some());

@@ -17,6 +17,9 @@ mod traffic;
 pub use attack::{Attack, Measurement, Outcome, kind_names, port_names};
 pub use filter::InvalidRule;
 pub use ledger::{Changes, DecisionError, Ledger, Network, Observation};
-pub use record::{Escalation, Filtered, Mitigation, MitigationPhase, NodePause, Route};
+pub use record::{
+    Escalation, Filtered, MinedRules, Mitigation, MitigationKind, MitigationPhase, NodeDefence, NodeLimit,
+    NodePause, Route,
+};
 pub use source_watch::SourceWatch;
 pub use traffic::Throughput;

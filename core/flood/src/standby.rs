@@ -33,7 +33,7 @@ mod traffic;
 mod trickle;
 mod waiting;
 
-pub use armed::{Armed, Truncated};
+pub use armed::{Armed, ArmedKind, Truncated, Truncation};
 pub use guard::Guard;
 pub use leader_rules::LeaderRules;
 pub use limit::{Breakdown, HeavySource, Limit, Origin};

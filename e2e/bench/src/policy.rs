@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context, anyhow, bail, ensure};
 use sluice_address_set::AddressSet;
 use sluice_e2e::oracle::Node;
-use sluice_index::{IndexEntry, Policy, Problem, check_sets};
+use sluice_index::{IndexEntry, Policy, SourceError, check_sets};
 use sluice_interpret::Sets;
 use sluice_policy::{CLUSTER, Filter, Hook, ListRef, SetDefinition};
 use sluice_sets::{ListState, resolve};
@@ -39,7 +39,7 @@ pub fn example_filters() -> anyhow::Result<Vec<Filter>> {
 
 fn compile(file: &Path, text: &str) -> anyhow::Result<Compiled> {
     let name = file.display();
-    let joined = |problems: Vec<Problem>| {
+    let joined = |problems: Vec<SourceError>| {
         anyhow!(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
     };
     let documents = parse_documents(file, text).map_err(joined)?;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use sluice_address_set::AddressSet;
-use sluice_datapath::{Datapath, KernelSet, LocalInterface, State, reason};
+use sluice_datapath::{Datapath, KernelSet, LocalInterface, State};
 use sluice_plan::Hash;
+use sluice_problem::Reason;
 use tempfile::TempDir;
 
 use super::build::HERE;
@@ -53,7 +54,7 @@ impl AppliedPlans {
         let problems = applied.policies.iter().flat_map(|policy| &policy.problems);
         // Some policies select other interfaces.
         let problems: Vec<_> =
-            problems.filter(|problem| problem.reason != reason::INTERFACE_MISSING).collect();
+            problems.filter(|problem| problem.reason != Reason::InterfaceMissing).collect();
         ensure!(problems.is_empty(), "{problems:?}");
         Ok(())
     }

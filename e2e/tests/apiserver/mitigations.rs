@@ -24,8 +24,7 @@ pub const NO_NODE: &str = "nodeSelector: {matchLabels: {role: none}}, interfaces
 fn kubectl_get_shows_a_pause(server: &Server) {
     let shows_pause = || server.kubectl(&["get", "xdpprotection/manual", "--no-headers"]).contains("Paused");
     assert!(!shows_pause());
-    let status =
-        json!({"status": {"warnings": [{"reason": sluice_crds::reason::PAUSED, "message": "paused"}]}});
+    let status = json!({"status": {"warnings": [{"reason": "Paused", "message": "paused"}]}});
     let patch = format!("--patch={status}");
     server.kubectl(&["patch", "xdpprotection/manual", "--subresource=status", "--type=merge", &patch]);
     assert!(shows_pause());

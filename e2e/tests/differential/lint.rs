@@ -11,8 +11,9 @@ use rand::rngs::StdRng;
 use sluice_e2e::oracle::random_node;
 use sluice_e2e::packets::{Generator, Ipv4, Ipv6, corpus, tcp, udp};
 use sluice_interpret::{NodeContext, Sets, Verdict, evaluate};
-use sluice_lint::{LintContext, Reason, Warning, lint};
+use sluice_lint::{LintContext, Warning, lint};
 use sluice_policy::{Action, Filter, Hook, Interfaces, Match, Mode, PortRange, PrefixSet, Rule};
+use sluice_problem::Reason;
 
 const ROUNDS: u64 = 25;
 const RANDOM_FRAMES: usize = 1_500;
@@ -93,22 +94,7 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
                 let behind = filter.rules.iter().skip_while(|one| one.name != rule).skip(1);
                 silent.extend(behind.map(|one| one.name.clone()));
             }
-            Reason::ShadowedByFailsafe
-            | Reason::OverlappingRateLimits
-            | Reason::AllowListIncomplete
-            | Reason::ClusterTrafficDropped
-            | Reason::PatternInNames
-            | Reason::ExceedsLimit
-            | Reason::AddressRejected
-            | Reason::ListPartlyRead
-            | Reason::DnsWithoutPort
-            | Reason::SetNotLoaded
-            | Reason::ShadowedByFilter
-            | Reason::PartlyShadowed
-            | Reason::InterfaceOpen
-            | Reason::FamilyOpen
-            | Reason::SourceMasqueraded
-            | Reason::SetGone => {}
+            _ => {}
         }
     }
     silent

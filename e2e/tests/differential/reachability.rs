@@ -9,8 +9,9 @@ use sluice_address_set::AddressSet;
 use sluice_e2e::packets::{Ipv4, Ipv6, tcp, udp};
 use sluice_interpret::{Connection, NodeContext, Verdict, evaluate};
 use sluice_lint::machine::{Machine, Regions};
-use sluice_lint::{Reason, Warning, lint_all};
+use sluice_lint::{Warning, lint_all};
 use sluice_policy::{Action, Filter, Hook, LimitKey, Rate, RateLimit};
+use sluice_problem::Reason;
 
 use super::open_ports::random_filter;
 

@@ -257,7 +257,7 @@ impl<'a> Session<'a> {
                 Ok(())
             }
             Err(rejection) => {
-                tracing::warn!(reason = rejection.reason(), "update rejected: {rejection}");
+                tracing::warn!(reason = %rejection.reason(), "update rejected: {rejection}");
                 let applied = self.channels.applied.borrow().clone();
                 self.send(Out::Verdicts(rejection.verdicts(&update, &applied))).await
             }

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use sluice_address_set::CorruptShard;
 use sluice_plan::{Epoch, Hash, Schema};
+use sluice_problem::Reason;
 use sluice_proto::{PLAN, SET, v1};
 use sluice_seal::{PlanSignature, SignatureError, SignedPayload, TrustAnchors};
 
@@ -69,22 +70,22 @@ pub enum UpdateError {
 
 impl UpdateError {
     /// Returns the `reason` for the status conditions.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
-            UpdateError::NoEpoch => "InvalidUpdate",
-            UpdateError::Signature(SignatureError::Unsigned) => "Unsigned",
-            UpdateError::Signature(SignatureError::Foreign(_)) => "ForeignSigner",
-            UpdateError::Signature(SignatureError::Expired) => "SignerExpired",
-            UpdateError::Signature(SignatureError::Altered) => "BadSignature",
-            UpdateError::StaleEpoch { .. } => "StaleEpoch",
-            UpdateError::OtherStore { .. } => "OtherStore",
+            UpdateError::NoEpoch => Reason::InvalidUpdate,
+            UpdateError::Signature(SignatureError::Unsigned) => Reason::Unsigned,
+            UpdateError::Signature(SignatureError::Foreign(_)) => Reason::ForeignSigner,
+            UpdateError::Signature(SignatureError::Expired) => Reason::SignerExpired,
+            UpdateError::Signature(SignatureError::Altered) => Reason::BadSignature,
+            UpdateError::StaleEpoch { .. } => Reason::StaleEpoch,
+            UpdateError::OtherStore { .. } => Reason::OtherStore,
             UpdateError::Unfollowed { .. }
             | UpdateError::Altered { .. }
             | UpdateError::AlteredShard(_)
-            | UpdateError::FleetHash => "HashMismatch",
-            UpdateError::Schema { .. } => "UnknownSchema",
-            UpdateError::Set { .. } => "InvalidSet",
-            UpdateError::NotPersisted(_) => "StateNotKept",
+            | UpdateError::FleetHash => Reason::HashMismatch,
+            UpdateError::Schema { .. } => Reason::UnknownSchema,
+            UpdateError::Set { .. } => Reason::InvalidSet,
+            UpdateError::NotPersisted(_) => Reason::StateNotKept,
         }
     }
 
@@ -98,7 +99,7 @@ impl UpdateError {
             key,
             hash,
             stage: v1::VerdictStage::Rejected.into(),
-            reason: self.reason().into(),
+            reason: self.reason().to_string(),
             detail: self.to_string(),
             ..v1::ResourceVerdict::default()
         };

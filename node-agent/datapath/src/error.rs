@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use sluice_plan::Hook;
+use sluice_problem::{Problem, Reason};
 
 use crate::attached::Attached;
 use crate::bpf::LinkMode;
@@ -14,69 +15,6 @@ use crate::driver_error::{Cause, DriverError};
 
 pub use load::LoadError;
 pub use mismatch::Mismatch;
-
-/// Machine-readable reasons for status conditions.
-pub mod reason {
-    pub const INTERFACE_MISSING: &str = "InterfaceMissing";
-    pub const NO_ETHERNET: &str = "NoEthernet";
-    pub const FOREIGN_PROGRAM: &str = "ForeignProgram";
-    pub const ATTACH_REFUSED: &str = "AttachRefused";
-    pub const MTU_TOO_LARGE: &str = "MtuTooLarge";
-    pub const LRO_ON: &str = "LroOn";
-    pub const NO_TX_QUEUES: &str = "NoTxQueues";
-    pub const VLAN_TAGS_STRIPPED: &str = "VlanTagsStripped";
-    pub const ATTACH_MODE_CONFLICT: &str = "AttachModeConflict";
-    pub const VERIFIER_REFUSED: &str = "VerifierRefused";
-    pub const PROGRAM_TOO_LARGE: &str = "ProgramTooLarge";
-    pub const SELF_TEST_FAILED: &str = "SelfTestFailed";
-    pub const READ_BACK_MISMATCH: &str = "ReadBackMismatch";
-    pub const NO_PRIVILEGE: &str = "NoPrivilege";
-    pub const BPFFS_MISSING: &str = "BpffsMissing";
-    pub const KERNEL_TOO_OLD: &str = "KernelTooOld";
-    pub const KERNEL_ERROR: &str = "KernelError";
-    pub const COUNTER_SLOTS_EXHAUSTED: &str = "CounterSlotsExhausted";
-    pub const MARKS_REFUSED: &str = "MarksRefused";
-    pub const HOOK_REFUSED: &str = "HookRefused";
-    pub const REDIRECT_TARGET_MISSING: &str = "RedirectTargetMissing";
-    pub const REDIRECT_MTU: &str = "RedirectMtuTooSmall";
-    pub const SOCKET_MISSING: &str = "SocketMissing";
-    pub const STEERING_REFUSED: &str = "SteeringRefused";
-    pub const SHAPING_REFUSED: &str = "ShapingRefused";
-    pub const OFFLOAD_REFUSED: &str = "OffloadRefused";
-    pub const EGRESS_CLOSED: &str = "EgressClosed";
-    pub const LIMIT_REGIONS_EXHAUSTED: &str = "LimitRegionsExhausted";
-    pub const SET_MISSING: &str = "SetMissing";
-    pub const SET_PLACES_EXHAUSTED: &str = "SetPlacesExhausted";
-    /// Reported by the agent when the address sets do not fit its memory.
-    pub const TOO_MANY_PREFIXES: &str = "TooManyPrefixes";
-    pub const INVALID_PLAN: &str = "InvalidPlan";
-    /// A warning: mode Auto fell back to generic XDP. The message gives the cause.
-    pub const GENERIC_FALLBACK: &str = "GenericFallback";
-    /// A warning: mode Auto fell back to tc ingress. The message gives the cause.
-    pub const TC_FALLBACK: &str = "TcFallback";
-    pub const PACKETS_MERGED: &str = "PacketsMerged";
-    /// A warning: a backend cannot attach the program that lowers its MSS and holds back wrong resets.
-    pub const NO_EGRESS_PROGRAM: &str = "NoEgressProgram";
-    /// A warning: the filter drops and counts correctly, but cannot mark packets on the interfaces in the
-    /// message.
-    pub const MARK_NOT_POSSIBLE: &str = "MarkNotPossible";
-    /// A warning: the protection samples, but cannot tell which flows the node wants.
-    pub const NO_FLOW_EVIDENCE: &str = "NoFlowEvidence";
-    /// A warning: the filter's `connection` identifies flows by their remote end alone.
-    pub const COARSE_FLOW_MATCHING: &str = "CoarseFlowMatching";
-    /// A warning: clients connect, but their answers to the challenges do not arrive.
-    pub const CHALLENGE_UNANSWERED: &str = "ChallengeUnanswered";
-    /// A warning: a SYN flood passes, because it shares its address with clients.
-    pub const SOURCES_TRANSLATED: &str = "SourcesTranslated";
-    /// A warning: a flood of DNS queries is not truncated, because resolvers cannot come back over TCP.
-    pub const DNS_TCP_UNREACHABLE: &str = "DnsTcpUnreachable";
-    /// A warning: the filter runs on a bridge, and does not see the frames that the bridge forwards.
-    pub const GUESTS_NOT_COVERED: &str = "GuestsNotCovered";
-    /// The attach waits for the node's turn to reset its link.
-    pub const PENDING: &str = "Pending";
-    /// A user has paused automatic dropping on this node.
-    pub const PAUSED: &str = "Paused";
-}
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -109,8 +47,8 @@ pub enum Error {
     NothingSelected { selection: String },
     #[error("interface {interface} waits for the node's turn, because attaching can reset its link")]
     AwaitsTurn { interface: String },
-    #[error("interface {interface}: {detail}")]
-    InterfaceRefused { interface: String, reason: String, detail: String },
+    #[error("interface {interface}: {}", problem.message)]
+    InterfaceRefused { interface: String, problem: Problem },
     #[error(
         "interface {interface} carries packets without an Ethernet header (WireGuard, PPP, tun or an IP tunnel), \
          where only filters run, from Linux 6.6 on, and without Challenge, Redirect, banFor, connection, queues or \
@@ -155,8 +93,8 @@ pub enum Error {
     )]
     ProgramTooLarge { interface: String, what: &'static str, size: u32, limit: u32 },
     /// A new version of a filter that is active on the node cannot be loaded.
-    #[error("{}; the node keeps its previous plan", problem.detail)]
-    FilterRejected { problem: Problem },
+    #[error("{}", problem.message)]
+    FilterRejected { uid: String, problem: Problem },
     #[error("self-test on interface {interface}: {detail}; the previous plan stays active")]
     SelfTestFailed { interface: String, detail: String },
     #[error("the kernel state on {interface} does not match the plan: {}", mismatch.to_string())]
@@ -211,65 +149,47 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns a constant from [`reason`], or the reason of the preflight check that rejected the interface.
-    pub fn reason(&self) -> &str {
+    pub fn reason(&self) -> Reason {
         match self {
-            Error::BpffsMissing { .. } => reason::BPFFS_MISSING,
-            Error::KernelTooOld { .. } | Error::KernelBtfMissing => reason::KERNEL_TOO_OLD,
-            Error::NoPrivilege { .. } => reason::NO_PRIVILEGE,
-            Error::InterfaceMissing { .. } | Error::NothingSelected { .. } => reason::INTERFACE_MISSING,
-            Error::InterfaceRefused { reason, .. } => reason,
-            Error::AwaitsTurn { .. } => reason::PENDING,
-            Error::NoEthernet { .. } => reason::NO_ETHERNET,
+            Error::BpffsMissing { .. } => Reason::BpffsMissing,
+            Error::KernelTooOld { .. } | Error::KernelBtfMissing => Reason::KernelTooOld,
+            Error::NoPrivilege { .. } => Reason::NoPrivilege,
+            Error::InterfaceMissing { .. } | Error::NothingSelected { .. } => Reason::InterfaceMissing,
+            Error::InterfaceRefused { problem, .. } | Error::FilterRejected { problem, .. } => problem.reason,
+            Error::AwaitsTurn { .. } => Reason::Pending,
+            Error::NoEthernet { .. } => Reason::NoEthernet,
             Error::ForeignProgram { .. } | Error::Dispatcher { .. } | Error::OtherSluice { .. } => {
-                reason::FOREIGN_PROGRAM
+                Reason::ForeignProgram
             }
             Error::AttachRefused { driver, .. } => match driver.cause() {
-                Cause::Mtu => reason::MTU_TOO_LARGE,
-                Cause::Lro => reason::LRO_ON,
-                Cause::Queues => reason::NO_TX_QUEUES,
-                Cause::NoNativeXdp | Cause::Other => reason::ATTACH_REFUSED,
+                Cause::Mtu => Reason::MtuTooLarge,
+                Cause::Lro => Reason::LroOn,
+                Cause::Queues => Reason::NoTxQueues,
+                Cause::NoNativeXdp | Cause::Other => Reason::AttachRefused,
             },
-            Error::BelowProgram { .. } => reason::ATTACH_REFUSED,
-            Error::AttachModeConflict { .. } => reason::ATTACH_MODE_CONFLICT,
-            Error::VerifierRefused { .. } => reason::VERIFIER_REFUSED,
-            Error::ProgramTooLarge { .. } => reason::PROGRAM_TOO_LARGE,
-            Error::FilterRejected { problem } => &problem.reason,
-            Error::SelfTestFailed { .. } => reason::SELF_TEST_FAILED,
-            Error::ReadBackMismatch { .. } => reason::READ_BACK_MISMATCH,
-            Error::EgressClosed { .. } | Error::PeerDiscards { .. } => reason::EGRESS_CLOSED,
-            Error::CounterSlotsExhausted { .. } => reason::COUNTER_SLOTS_EXHAUSTED,
-            Error::LimitRegionsExhausted { .. } => reason::LIMIT_REGIONS_EXHAUSTED,
-            Error::SetMissing { .. } => reason::SET_MISSING,
-            Error::SetPlacesExhausted { .. } => reason::SET_PLACES_EXHAUSTED,
-            Error::MarksRefused { .. } => reason::MARKS_REFUSED,
-            Error::HookRefused { .. } => reason::HOOK_REFUSED,
-            Error::InvalidPlan { .. } => reason::INVALID_PLAN,
-            Error::Kernel { .. } => reason::KERNEL_ERROR,
+            Error::BelowProgram { .. } => Reason::AttachRefused,
+            Error::AttachModeConflict { .. } => Reason::AttachModeConflict,
+            Error::VerifierRefused { .. } => Reason::VerifierRefused,
+            Error::ProgramTooLarge { .. } => Reason::ProgramTooLarge,
+
+            Error::SelfTestFailed { .. } => Reason::SelfTestFailed,
+            Error::ReadBackMismatch { .. } => Reason::ReadBackMismatch,
+            Error::EgressClosed { .. } | Error::PeerDiscards { .. } => Reason::EgressClosed,
+            Error::CounterSlotsExhausted { .. } => Reason::CounterSlotsExhausted,
+            Error::LimitRegionsExhausted { .. } => Reason::LimitRegionsExhausted,
+            Error::SetMissing { .. } => Reason::SetMissing,
+            Error::SetPlacesExhausted { .. } => Reason::SetPlacesExhausted,
+            Error::MarksRefused { .. } => Reason::MarksRefused,
+            Error::HookRefused { .. } => Reason::HookRefused,
+            Error::InvalidPlan { .. } => Reason::InvalidPlan,
+            Error::Kernel { .. } => Reason::KernelError,
         }
-    }
-}
-
-/// A condition's reason and its message.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Problem {
-    pub reason: String,
-    pub detail: String,
-    /// The uid of the policy for which a whole plan is rejected.
-    pub policy: Option<String>,
-}
-
-impl Problem {
-    pub fn new(reason: &str, detail: String) -> Problem {
-        Problem { reason: reason.into(), detail, policy: None }
     }
 }
 
 impl From<&Error> for Problem {
     fn from(error: &Error) -> Problem {
-        let policy =
-            if let Error::FilterRejected { problem } = error { problem.policy.clone() } else { None };
-        Problem { policy, ..Problem::new(error.reason(), error.to_string()) }
+        Problem::new(error.reason(), error.to_string())
     }
 }
 
@@ -325,39 +245,40 @@ fn why_missing(interface: &str) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use super::reason;
+
+    use sluice_problem::Reason;
 
     #[test]
     fn user_fixable_reasons_are_documented() {
         let page = include_str!("../../../docs/operations/troubleshooting.md");
         for reason in [
-            reason::INTERFACE_MISSING,
-            reason::NO_ETHERNET,
-            reason::FOREIGN_PROGRAM,
-            reason::ATTACH_REFUSED,
-            reason::MTU_TOO_LARGE,
-            reason::LRO_ON,
-            reason::NO_TX_QUEUES,
-            reason::VLAN_TAGS_STRIPPED,
-            reason::ATTACH_MODE_CONFLICT,
-            reason::PROGRAM_TOO_LARGE,
-            reason::BPFFS_MISSING,
-            reason::COUNTER_SLOTS_EXHAUSTED,
-            reason::LIMIT_REGIONS_EXHAUSTED,
-            reason::SET_PLACES_EXHAUSTED,
-            reason::MARKS_REFUSED,
-            reason::HOOK_REFUSED,
-            reason::EGRESS_CLOSED,
-            reason::GENERIC_FALLBACK,
-            reason::TC_FALLBACK,
-            reason::PACKETS_MERGED,
-            reason::NO_EGRESS_PROGRAM,
-            reason::MARK_NOT_POSSIBLE,
-            reason::NO_FLOW_EVIDENCE,
-            reason::PAUSED,
-            reason::CHALLENGE_UNANSWERED,
-            reason::SOURCES_TRANSLATED,
-            reason::DNS_TCP_UNREACHABLE,
+            Reason::InterfaceMissing,
+            Reason::NoEthernet,
+            Reason::ForeignProgram,
+            Reason::AttachRefused,
+            Reason::MtuTooLarge,
+            Reason::LroOn,
+            Reason::NoTxQueues,
+            Reason::VlanTagsStripped,
+            Reason::AttachModeConflict,
+            Reason::ProgramTooLarge,
+            Reason::BpffsMissing,
+            Reason::CounterSlotsExhausted,
+            Reason::LimitRegionsExhausted,
+            Reason::SetPlacesExhausted,
+            Reason::MarksRefused,
+            Reason::HookRefused,
+            Reason::EgressClosed,
+            Reason::GenericFallback,
+            Reason::TcFallback,
+            Reason::PacketsMerged,
+            Reason::NoEgressProgram,
+            Reason::MarkNotPossible,
+            Reason::NoFlowEvidence,
+            Reason::Paused,
+            Reason::ChallengeUnanswered,
+            Reason::SourcesTranslated,
+            Reason::DnsTcpUnreachable,
         ] {
             assert!(page.contains(&format!("| `…{reason}: ")), "{reason} has no row there");
         }

@@ -17,6 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use sluice_abi::{Config, Feature, SharedMap};
+use sluice_problem::{Problem, Reason};
 
 use self::audit::Audit;
 use self::completeness::Completeness;
@@ -24,7 +25,7 @@ use self::open_connections::Connection;
 use self::table::FlowTable;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
-use crate::error::{Context, Problem, Result, reason};
+use crate::error::{Context, Result};
 use crate::load::{flow_summary, load_flow_program, node_config, open_shared};
 use crate::object::{FLOW_RECORDER, FLOW_SUMMARISER};
 use crate::select::LocalInterface;
@@ -106,7 +107,7 @@ impl FlowRecorders {
                      reflection vectors and abnormal packets, rules do not spare its own flows, `connection` matches nothing, and \
                      allowEstablished passes only the replies to connected sockets of the node"
                 );
-                self.failures.push(Problem::new(reason::NO_FLOW_EVIDENCE, detail));
+                self.failures.push(Problem::new(Reason::NoFlowEvidence, detail));
             }
         }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use sluice_abi::EntryAction;
 use sluice_plan::{FilterPart, NodePlan};
+use sluice_problem::{Problem, Reason};
 
 use crate::bpf::LinkMode;
-use crate::error::{Problem, reason};
 use crate::load::entries;
 use crate::outcome::PolicyOutcome;
 use crate::select::{LocalInterface, has_optional_xdp_parts, selects};
@@ -52,7 +52,7 @@ fn left_out(filter: &FilterPart, interfaces: &[LocalInterface]) -> Option<Proble
          interfaces in spec.interfaces",
         names.join(", ")
     );
-    Some(Problem::new(reason::NO_ETHERNET, detail))
+    Some(Problem::new(Reason::NoEthernet, detail))
 }
 
 fn without_optional_parts(interface: &LocalInterface) -> Problem {
@@ -60,7 +60,7 @@ fn without_optional_parts(interface: &LocalInterface) -> Problem {
         "interface {} has no Ethernet header, so the filter runs there without Challenge and banFor",
         interface.name
     );
-    Problem::new(reason::NO_ETHERNET, detail)
+    Problem::new(Reason::NoEthernet, detail)
 }
 
 /// Warns of a Linux bridge with guests, or of an Open vSwitch bridge whose NIC the filter does not select.
@@ -81,7 +81,7 @@ fn bypassed(filter: &FilterPart, interface: &LocalInterface, all: &[LocalInterfa
         "interface {}: the bridge forwards the traffic of its guests unfiltered: {fix}",
         interface.name
     );
-    Some(Problem::new(reason::GUESTS_NOT_COVERED, detail))
+    Some(Problem::new(Reason::GuestsNotCovered, detail))
 }
 
 /// Returns the positions of the protections, and of the filters with a Challenge rule.
@@ -101,5 +101,5 @@ fn withheld_challenges(interface: &LocalInterface) -> Option<Problem> {
         "interface {} sends no challenges, because they would lose their VLAN tag; challenged clients wait a second: {fix}",
         interface.name
     );
-    Some(Problem::new(reason::VLAN_TAGS_STRIPPED, detail))
+    Some(Problem::new(Reason::VlanTagsStripped, detail))
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use sluice_plan::protocol::TCP;
 use sluice_plan::{BalancerPart, PolicyRef, Probe};
+use sluice_problem::{Problem, Reason};
 
 use crate::bpf::LinkMode;
-use crate::error::{Error, Problem, reason};
+use crate::error::Error;
 use crate::load::ProgramFacts;
 use crate::readback::ReadBack;
 use crate::select::LocalInterface;
@@ -46,7 +47,7 @@ pub struct InterfaceOutcome {
 impl InterfaceOutcome {
     /// Whether the plan becomes active here in the node's turn.
     pub fn is_waiting(&self) -> bool {
-        self.problem.as_ref().is_some_and(|problem| problem.reason == reason::PENDING)
+        self.problem.as_ref().is_some_and(|problem| problem.reason == Reason::Pending)
     }
 }
 
@@ -95,7 +96,7 @@ impl PolicyOutcome {
                 combined.selected += 1;
                 combined.interfaces.push(outcome.clone());
                 if let Some(detail) = &attachment.fallback {
-                    combined.notes.push(Problem::new(reason::GENERIC_FALLBACK, detail.clone()));
+                    combined.notes.push(Problem::new(Reason::GenericFallback, detail.clone()));
                 }
             }
         }
@@ -133,7 +134,7 @@ impl PolicyOutcome {
                 let detail =
                     format!("interface {name}: GRO makes packets too large for the tunnel: run {fix}");
                 let list = if has_fallback { &mut self.notes } else { &mut self.problems };
-                list.push(Problem::new(reason::PACKETS_MERGED, detail));
+                list.push(Problem::new(Reason::PacketsMerged, detail));
             }
             if let Some(fix) = &interface.hardware_merging_fix
                 && (has_tcp || has_fallback)
@@ -141,7 +142,7 @@ impl PolicyOutcome {
                 let detail = format!(
                     "interface {name}: the hypervisor or the NIC merges TCP segments (rx-gro-hw), so uploads stall in the tunnel: {fix}"
                 );
-                self.notes.push(Problem::new(reason::PACKETS_MERGED, detail));
+                self.notes.push(Problem::new(Reason::PacketsMerged, detail));
             }
         }
         self
@@ -166,9 +167,7 @@ impl PolicyOutcome {
     ) -> PolicyOutcome {
         let active = interfaces.filter(|outcome| outcome.problem.is_none());
         let notes = active.map(|InterfaceOutcome { name, .. }| Problem {
-            policy: None,
-            reason: reason::MARK_NOT_POSSIBLE.into(),
-            detail: format!(
+            reason: Reason::MarkNotPossible, message: format!(
                 "interface {name}: packets pass unmarked because the driver or the kernel has no XDP metadata: set \
                  attach.hook: TcIngress"
             ),

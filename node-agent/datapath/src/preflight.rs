@@ -111,6 +111,8 @@ pub fn tcx() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use sluice_problem::Reason;
+
     use super::*;
 
     #[test]
@@ -125,7 +127,7 @@ mod tests {
     fn a_kernel_is_rejected_for_the_helpers_that_it_lacks() {
         check_kernel(|_| true).expect("every helper is there");
         let error = check_kernel(|helper| helper == BpfHelper::BPF_FUNC_loop).expect_err("Linux 5.17");
-        assert_eq!(error.reason(), "KernelTooOld");
+        assert_eq!(error.reason(), Reason::KernelTooOld);
         let text = error.to_string();
         assert!(text.contains("is too old: Sluice needs 6.1 or later"), "{text}");
         assert!(text.contains("bpf_xdp_load_bytes") && !text.contains("bpf_loop"), "{text}");
@@ -145,7 +147,7 @@ mod tests {
     #[test]
     fn a_directory_outside_bpffs_is_rejected() {
         let error = check_bpffs(Path::new("/proc/sluice")).expect_err("procfs is not a bpffs");
-        assert_eq!(error.reason(), "BpffsMissing");
+        assert_eq!(error.reason(), Reason::BpffsMissing);
         assert!(error.to_string().contains("mount -t bpf"));
     }
 }

@@ -11,14 +11,15 @@ use std::collections::BTreeSet;
 
 use sluice_abi::{Feature, WORDS};
 use sluice_plan::{AttachMode, Hook, Interfaces, NodePlan};
+use sluice_problem::Problem;
 
 use crate::balancer::{BalancerMask, Site};
-use crate::error::{Error, Problem};
+use crate::error::Error;
 use crate::validate::mask;
 use without_ethernet::hook_on;
 
 pub use incoming_flows::filters_needing_incoming_flows;
-pub use interface::{InterfaceRejection, LocalInterface, selects};
+pub use interface::{LocalInterface, selects};
 pub use stand_ins::{lost_stand_in, stand_ins};
 pub use stripped_tags::matches_on_tags;
 pub use without_ethernet::has_optional_xdp_parts;

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sluice_balance::View;
-use sluice_datapath::{PolicyOutcome, reason};
+use sluice_datapath::PolicyOutcome;
 use sluice_netdev::Facts;
 use sluice_plan::{BalancerPart, Epoch, NodePlan, Probe};
+use sluice_problem::Reason;
 
 #[derive(Clone, Debug, Default)]
 pub struct NodeView {
@@ -54,8 +55,8 @@ impl NodeView {
                 .filter(|position| balancing_interfaces(self, &parts[*position]).is_empty())
                 .collect(),
             tunnel_fault: notes
-                .find(|note| note.reason == reason::PACKETS_MERGED)
-                .map(|note| note.detail.clone()),
+                .find(|note| note.reason == Reason::PacketsMerged)
+                .map(|note| note.message.clone()),
         }
     }
 }
@@ -63,7 +64,7 @@ impl NodeView {
 /// Returns the interfaces that are up and balance this part. There are none if packets cannot leave for the backends.
 pub fn balancing_interfaces(view: &NodeView, part: &BalancerPart) -> BTreeSet<u32> {
     let Some(outcome) = view.outcome(part) else { return BTreeSet::new() };
-    let is_egress_closed = outcome.problems.iter().any(|problem| problem.reason == reason::EGRESS_CLOSED);
+    let is_egress_closed = outcome.problems.iter().any(|problem| problem.reason == Reason::EgressClosed);
     if !part.balances || is_egress_closed {
         return BTreeSet::new();
     }
@@ -130,7 +131,8 @@ pub mod fixtures {
 
 #[cfg(test)]
 mod tests {
-    use sluice_datapath::Problem;
+
+    use sluice_problem::Problem;
 
     use super::fixtures::view;
     use super::*;
@@ -139,7 +141,7 @@ mod tests {
     fn a_load_balancer_without_a_working_interface_is_inactive() {
         let [mut down, mut closed, mut failed] = [(); 3].map(|()| view(|_| ()));
         down.facts.nics[0].up = false;
-        closed.outcomes[0].problems.push(Problem::new(reason::EGRESS_CLOSED, String::new()));
+        closed.outcomes[0].problems.push(Problem::new(Reason::EgressClosed, String::new()));
         failed.outcomes.clear();
         assert_eq!(
             [down, closed, failed, view(|_| ())].map(|view| view.summary().inactive.len()),
@@ -151,7 +153,7 @@ mod tests {
     fn only_the_merged_packets_of_a_service_turn_the_tunnel_off() {
         for (probe, has_fault) in [(Probe::Tunnel, true), (Probe::Tcp, false)] {
             let mut view = view(|part| part.settings.probe = probe);
-            view.outcomes[0].notes.push(Problem::new(reason::PACKETS_MERGED, String::new()));
+            view.outcomes[0].notes.push(Problem::new(Reason::PacketsMerged, String::new()));
             assert_eq!(view.summary().tunnel_fault.is_some(), has_fault);
         }
     }

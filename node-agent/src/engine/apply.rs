@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use sluice_client::Update;
-use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, reason};
+use sluice_datapath::{Applied, Datapath, LocalInterface};
 use sluice_plan::{DecodeError, Epoch, Hash, NodePlan};
+use sluice_problem::{Problem, Reason};
 use sluice_proto::{PLAN as PLAN_KEY, SET, moment_of};
 use sluice_telemetry::step;
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use crate::balancer::next_hops;
 use crate::host::interfaces;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
+use crate::plan::failure::PlanFailure;
 use crate::plan::lost_interfaces;
 use crate::plan::manifests::{self, Manifests};
 use crate::plan::policies::Policies;
@@ -103,7 +105,12 @@ impl Engine {
         let mut keys = update.set.iter().map(|(key, ..)| key);
         if let Some(unknown) = keys.find(|key| !is_known_resource(key)) {
             let detail = format!("resource `{unknown}` needs a newer release of Sluice: {UPGRADE_ADVICE}");
-            self.reject(epoch, Hash::default(), &manifests, Problem::new("UnknownResource", detail));
+            self.reject(
+                epoch,
+                Hash::default(),
+                &manifests,
+                Problem::new(Reason::UnknownResource, detail).into(),
+            );
             return Ok(());
         }
 
@@ -112,7 +119,7 @@ impl Engine {
             Ok(schedule) => schedule,
             Err(error) => {
                 let hash = offered_hash.unwrap_or_default();
-                self.reject(epoch, hash, &manifests, undecodable(&error));
+                self.reject(epoch, hash, &manifests, undecodable(&error).into());
                 return Ok(());
             }
         };
@@ -152,8 +159,8 @@ impl Engine {
         let HashedPlan { hash, plan } = wanted.schedule.current();
         self.complete_facts(plan).await;
         let interfaces = interfaces::interfaces(&self.facts, plan);
-        if let Some(problem) = lost_interfaces::check(&self.applied.plan, plan, &interfaces) {
-            self.reject(provenance.epoch, *hash, &wanted.manifests, problem);
+        if let Some(failure) = lost_interfaces::check(&self.applied.plan, plan, &interfaces) {
+            self.reject(provenance.epoch, *hash, &wanted.manifests, failure);
             return Ok(());
         }
 
@@ -194,7 +201,7 @@ impl Engine {
                 self.on_applied(provenance, desired, confirmation, applied);
                 self.note_unsaved_plan().await?;
             }
-            Err(problem) => self.on_apply_failed(provenance, desired, problem).await?,
+            Err(failure) => self.on_apply_failed(provenance, desired, failure).await?,
         }
         self.note_drift().await
     }
@@ -245,7 +252,7 @@ impl Engine {
         &mut self,
         provenance: Provenance,
         desired: DesiredPlan,
-        problem: Problem,
+        failure: PlanFailure,
     ) -> anyhow::Result<()> {
         // The previous plan stays active, so restore the node addresses that belong to it.
         let previous_plan = self.applied.plan.clone();
@@ -254,10 +261,10 @@ impl Engine {
         let epoch = provenance.epoch;
         let hash = desired.hash();
         let manifests = desired.manifests.clone();
-        if problem.reason == reason::BPFFS_MISSING {
+        if failure.problem.reason == Reason::BpffsMissing {
             self.deferred = Some(DeferredPlan { provenance, desired });
         }
-        self.reject(epoch, hash, &manifests, problem);
+        self.reject(epoch, hash, &manifests, failure);
         Ok(())
     }
 
@@ -268,10 +275,11 @@ impl Engine {
         Ok(())
     }
 
-    fn reject(&mut self, epoch: Epoch, hash: Hash, manifests: &Manifests, problem: Problem) {
+    fn reject(&mut self, epoch: Epoch, hash: Hash, manifests: &Manifests, failure: PlanFailure) {
         let sets = manifests::changed(manifests, &self.applied.manifests);
-        tracing::error!(%epoch, %hash, reason = problem.reason, "plan rejected: {}", problem.detail);
-        self.applied.reject(RejectedPlan { epoch, hash, sets, problem });
+        let Problem { reason, message } = &failure.problem;
+        tracing::error!(%epoch, %hash, %reason, "plan rejected: {message}");
+        self.applied.reject(RejectedPlan { epoch, hash, sets, failure });
     }
 
     /// Handles an unchanged plan with a new epoch or new successors. Reads the plan back again, and persists the changes.
@@ -325,11 +333,11 @@ struct ApplyJob {
 }
 
 impl ApplyJob {
-    fn run(&self, datapath: &mut Datapath) -> Result<Applied, Problem> {
+    fn run(&self, datapath: &mut Datapath) -> Result<Applied, PlanFailure> {
         let plan = &self.schedule.current().plan;
         sets::check_capacity(plan, &self.manifests, self.set_prefixes)?;
         sets::offer(datapath, &self.store, plan, &self.manifests, &self.previous_manifests)?;
-        let applied = datapath.apply(plan, &self.interfaces).map_err(|error| Problem::from(&error))?;
+        let applied = datapath.apply(plan, &self.interfaces)?;
 
         if let Err(error) = tracing::info_span!("persist").in_scope(|| self.persist(datapath)) {
             tracing::error!(%error, "cannot store the plan");
@@ -356,8 +364,8 @@ impl ApplyJob {
 fn undecodable(error: &DecodeError) -> Problem {
     match error {
         DecodeError::UnknownSection { .. } => {
-            Problem::new("UnknownSection", format!("{error}: {UPGRADE_ADVICE}"))
+            Problem::new(Reason::UnknownSection, format!("{error}: {UPGRADE_ADVICE}"))
         }
-        _ => Problem::new("InvalidPlan", error.to_string()),
+        _ => Problem::new(Reason::InvalidPlan, error.to_string()),
     }
 }

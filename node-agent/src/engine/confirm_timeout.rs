@@ -194,7 +194,7 @@ impl Engine {
     }
 
     pub(super) fn reject_unconfirmed(&mut self, epoch: Epoch, hash: Hash) {
-        self.applied.reject(RejectedPlan { epoch, hash, sets: Vec::new(), problem: not_confirmed() });
+        self.applied.reject(RejectedPlan { epoch, hash, sets: Vec::new(), failure: not_confirmed().into() });
     }
 
     /// Deletes the shards that no plan may still need.

@@ -1,11 +1,12 @@
 //! Handles changes to the host's interfaces, addresses and attached programs, and reapplies the plan as needed.
 
-use sluice_datapath::{Applied, Problem};
+use sluice_datapath::Applied;
 use sluice_netdev::{Changes, Event, outward_interfaces};
 use sluice_plan::NodePlan;
 
 use super::Engine;
 use crate::host::{interfaces, node_facts, pods};
+use crate::plan::failure::PlanFailure;
 use crate::plan::sets;
 use crate::storage::keys::DATAPATH;
 
@@ -107,7 +108,7 @@ impl Engine {
         let store = self.store.clone();
         let manifests = self.applied.manifests.clone();
         let interfaces = interfaces::interfaces(&self.facts, &plan);
-        let outcome = self.datapath.call(move |datapath| -> Result<Applied, Problem> {
+        let outcome = self.datapath.call(move |datapath| -> Result<Applied, PlanFailure> {
             sets::offer(datapath, &store, &plan, &manifests, &manifests)?;
             // After a failed startup, the data plane has no plan or a different one.
             let applied = if datapath.plan_hash() == Some(hash) {
@@ -118,7 +119,7 @@ impl Engine {
             } else {
                 datapath.adopt(&plan, &interfaces)
             };
-            let applied = applied.map_err(|error| Problem::from(&error))?;
+            let applied = applied?;
             if applied.loaded > 0
                 && let Err(error) = store.put(DATAPATH, datapath.state())
             {
@@ -127,8 +128,8 @@ impl Engine {
             Ok(applied)
         });
         let outcome = outcome.await?;
-        if let Err(problem) = &outcome {
-            tracing::error!(reason = problem.reason, "cannot apply the plan: {}", problem.detail);
+        if let Err(PlanFailure { problem, .. }) = &outcome {
+            tracing::error!(reason = %problem.reason, "cannot apply the plan: {}", problem.message);
         }
         self.applied.recheck(outcome);
         self.note_drift().await

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use sluice_datapath::{Applied, Problem};
+use sluice_datapath::Applied;
 use sluice_netdev::{Facts, Netlink};
 use sluice_plan::ControlEndpoint;
 
@@ -12,6 +12,7 @@ use crate::datapath_thread::DatapathHandle;
 use crate::host::known_devices::KnownDevices;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::Confirmation;
+use crate::plan::failure::PlanFailure;
 use crate::plan::manifests::Manifests;
 use crate::plan::schedule::PlanSchedule;
 use crate::plan::unverified::UnverifiedPlan;
@@ -37,7 +38,7 @@ pub struct RestoredPlan {
     pub provenance: Provenance,
     pub schedule: PlanSchedule,
     pub manifests: Arc<Manifests>,
-    pub outcome: Result<Applied, Problem>,
+    pub outcome: Result<Applied, PlanFailure>,
 }
 
 /// Converts the operator's addresses into the endpoints whose replies the failsafe passes.

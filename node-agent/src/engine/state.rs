@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_client::AppliedVersion;
-use sluice_datapath::{Applied, Problem, reason};
+use sluice_datapath::Applied;
 use sluice_plan::{Epoch, Hash, NodePlan};
+use sluice_problem::{Problem, Reason};
 use sluice_proto::{PLAN, set_key, timetable_of, v1};
 
 use super::initial_state::RestoredPlan;
 use crate::plan::Provenance;
+use crate::plan::failure::PlanFailure;
 use crate::plan::manifests::Manifests;
 use crate::plan::schedule::{HashedPlan, PlanSchedule};
 use crate::report::apply_results;
@@ -25,7 +27,7 @@ pub struct AppliedState {
     pub schedule: PlanSchedule,
     /// The manifests of the plan's address sets.
     pub manifests: Arc<Manifests>,
-    outcome: Option<Result<Applied, Problem>>,
+    outcome: Option<Result<Applied, PlanFailure>>,
     rejected: Option<RejectedPlan>,
     /// The nonce of the last update.
     pub nonce: u64,
@@ -37,7 +39,7 @@ pub struct RejectedPlan {
     pub hash: Hash,
     /// The name and hash of each address set that changed with this plan.
     pub sets: Vec<(String, Hash)>,
-    pub problem: Problem,
+    pub failure: PlanFailure,
 }
 
 impl AppliedState {
@@ -81,9 +83,11 @@ impl AppliedState {
 
     /// Records the result of verifying the confirmed plan. If only the BPF file system is missing, the plan still counts
     /// as active. The operator then gets a report of the problem and does not resend the plan.
-    pub fn recheck(&mut self, outcome: Result<Applied, Problem>) {
+    pub fn recheck(&mut self, outcome: Result<Applied, PlanFailure>) {
         match (&mut self.outcome, outcome) {
-            (Some(Ok(applied)), Err(problem)) if problem.reason == reason::BPFFS_MISSING => {
+            (Some(Ok(applied)), Err(PlanFailure { problem, .. }))
+                if problem.reason == Reason::BpffsMissing =>
+            {
                 mark_degraded(applied, &problem);
             }
             (_, outcome) => self.outcome = Some(outcome),
@@ -190,8 +194,8 @@ impl AppliedState {
     }
 
     fn plan_verdicts(&self) -> v1::Verdicts {
-        if let Some(RejectedPlan { epoch, hash, sets, problem }) = &self.rejected {
-            let mut verdicts = apply_results::rejected(self.nonce, *epoch, *hash, problem);
+        if let Some(RejectedPlan { epoch, hash, sets, failure }) = &self.rejected {
+            let mut verdicts = apply_results::rejected(self.nonce, *epoch, *hash, failure);
             // Also report the active plan, because a new leader has no earlier reports.
             if let Some(hash) = self.hash
                 && let Some(applied) = self.applied()
@@ -202,7 +206,7 @@ impl AppliedState {
             }
             verdicts
                 .resources
-                .extend(sets.iter().map(|(name, hash)| apply_results::rejected_set(name, *hash, problem)));
+                .extend(sets.iter().map(|(name, hash)| apply_results::rejected_set(name, *hash, failure)));
             return verdicts;
         }
 
@@ -212,7 +216,7 @@ impl AppliedState {
         {
             return match outcome {
                 Ok(applied) => apply_results::programmed(self.nonce, epoch, hash, applied),
-                Err(problem) => apply_results::rejected(self.nonce, epoch, hash, problem),
+                Err(failure) => apply_results::rejected(self.nonce, epoch, hash, failure),
             };
         }
         v1::Verdicts::default()
@@ -241,7 +245,6 @@ mod tests {
     use sluice_seal::PlanSignature;
 
     use super::*;
-    use crate::plan::commit_confirm::NOT_CONFIRMED;
 
     fn epoch(index: u64) -> Epoch {
         Epoch { incarnation: 1, term: 1, index }
@@ -262,7 +265,7 @@ mod tests {
     }
 
     fn problem() -> Problem {
-        Problem::new("VerifierRefused", "no".into())
+        Problem::new(Reason::VerifierRefused, "no")
     }
 
     fn confirmed() -> AppliedState {
@@ -293,7 +296,7 @@ mod tests {
     fn a_rejected_plan_leaves_the_confirmed_one_active() {
         let mut state = confirmed();
         let sets = vec![("scanners".to_owned(), Hash([7; 32]))];
-        state.reject(RejectedPlan { epoch: epoch(6), hash: Hash([6; 32]), sets, problem: problem() });
+        state.reject(RejectedPlan { epoch: epoch(6), hash: Hash([6; 32]), sets, failure: problem().into() });
         assert_eq!(stage(&state), (VerdictStage::Rejected, vec![6; 32], Some(epoch(6))));
         let first = &state.verdicts().resources[0];
         assert_eq!(
@@ -313,8 +316,13 @@ mod tests {
     #[test]
     fn a_rolled_back_plan_is_reported_with_the_active_one() {
         let mut state = confirmed();
-        let problem = Problem::new(NOT_CONFIRMED, String::new());
-        state.reject(RejectedPlan { epoch: epoch(6), hash: Hash([6; 32]), sets: vec![], problem });
+        let problem = Problem::new(Reason::NotConfirmed, String::new());
+        state.reject(RejectedPlan {
+            epoch: epoch(6),
+            hash: Hash([6; 32]),
+            sets: vec![],
+            failure: problem.into(),
+        });
         assert_eq!(stage(&state), (VerdictStage::RolledBack, vec![6; 32], Some(epoch(6))));
         let enforced = &state.verdicts().resources[0];
         assert_eq!((enforced.stage(), &enforced.hash), (VerdictStage::Programmed, &vec![5; 32]));
@@ -335,9 +343,9 @@ mod tests {
             notes: vec![],
         });
         state.recheck(Ok(there.clone()));
-        let missing = Problem::new(reason::BPFFS_MISSING, "mount it".into());
+        let missing = Problem::new(Reason::BpffsMissing, "mount it");
         for _ in 0..2 {
-            state.recheck(Err(missing.clone()));
+            state.recheck(Err(missing.clone().into()));
             assert_eq!((state.version().resources[PLAN], state.is_degraded()), (Hash([5; 32]), true));
             let verdicts = state.verdicts();
             let policy = &verdicts.resources[0].policies[0];
@@ -350,12 +358,17 @@ mod tests {
     #[test]
     fn a_plan_that_the_kernel_lost_is_not_reported_as_applied() {
         let mut state = confirmed();
-        state.recheck(Err(problem()));
+        state.recheck(Err(problem().into()));
         assert_eq!(stage(&state), (VerdictStage::Rejected, vec![5; 32], Some(epoch(5))));
         assert!(state.version().resources.is_empty());
         assert_eq!(state.version().epoch, Some(epoch(5)), "older epochs are still rejected");
         assert!(state.verdicts().resources[0].lost);
-        state.reject(RejectedPlan { epoch: epoch(6), hash: Hash([6; 32]), sets: vec![], problem: problem() });
+        state.reject(RejectedPlan {
+            epoch: epoch(6),
+            hash: Hash([6; 32]),
+            sets: vec![],
+            failure: problem().into(),
+        });
         assert!(state.verdicts().resources[0].lost, "the loss is reported with a later rejection");
         state.recheck(Ok(applied()));
         assert!(state.verdicts().resources.iter().all(|resource| !resource.lost));
@@ -369,7 +382,7 @@ mod tests {
         state.schedule = PlanSchedule::read(HashedPlan::default(), &stored).expect("plans");
         let left = |state: &AppliedState| state.schedule.successors().skip(state.version().step).count();
         assert_eq!(left(&state), 1);
-        state.recheck(Err(problem()));
+        state.recheck(Err(problem().into()));
         assert_eq!(left(&state), 0);
     }
 }

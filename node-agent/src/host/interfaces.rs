@@ -5,12 +5,13 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_abi::MAX_NODE_SET;
-use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
+use sluice_datapath::{LocalInterface, selects};
 use sluice_netdev::{
     Facts, Nic, NodeAddr, delegates, hardware_merging_fix, is_bypassed, is_resolved_bridge, merging_fix,
     outward_interfaces, physical_ports, resets_link, vlan_stripping_fix,
 };
 use sluice_plan::NodePlan;
+use sluice_problem::{Problem, Reason};
 
 use crate::host::nic_roles::{may_be_of_pod, of_services};
 use crate::host::stacking::loses_vlan_tags;
@@ -164,16 +165,16 @@ fn is_local_switch(nic: &Nic, nics: &[Nic]) -> bool {
 }
 
 /// Rejects a balancer on a trunk whose NIC strips VLAN tags: the frames that it sends back out would lose their tag.
-fn balancer_rejection(nic: &Nic, interface: &LocalInterface, plan: &NodePlan) -> Option<InterfaceRejection> {
+fn balancer_rejection(nic: &Nic, interface: &LocalInterface, plan: &NodePlan) -> Option<Problem> {
     let balances =
         plan.balancers.parts.iter().any(|part| part.balances && selects(&part.interfaces, interface));
     let fix = interface.vlan_stripping_fix.as_ref()?;
     if !balances || !nic.vlan_devices || nic.vlan_stripping != Some(true) {
         return None;
     }
-    Some(InterfaceRejection {
-        reason: reason::VLAN_TAGS_STRIPPED.into(),
-        detail: format!(
+    Some(Problem {
+        reason: Reason::VlanTagsStripped,
+        message: format!(
             "VLAN tags are removed before XDP sees the frame, and a load balancer needs them: {fix}"
         ),
     })
@@ -211,8 +212,8 @@ mod tests {
     fn a_trunk_that_strips_vlan_tags_rejects_only_balancers() {
         let facts = Facts { nics: vec![trunk()], ..Facts::default() };
         let refusal = interfaces(&facts, &plan(true))[0].rejection.clone().expect("rejected");
-        assert_eq!(refusal.reason, "VlanTagsStripped");
-        assert!(refusal.detail.contains("`ethtool -K eth0 rxvlan off`"), "{}", refusal.detail);
+        assert_eq!(refusal.reason, Reason::VlanTagsStripped);
+        assert!(refusal.message.contains("`ethtool -K eth0 rxvlan off`"), "{}", refusal.message);
         assert_eq!(interfaces(&facts, &plan(false))[0].rejection, None);
         let other = Facts { nics: vec![Nic { name: "eth1".into(), ..trunk() }], ..Facts::default() };
         assert_eq!(interfaces(&other, &plan(true))[0].rejection, None, "no balancer selects it");

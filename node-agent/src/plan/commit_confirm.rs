@@ -5,8 +5,8 @@
 //! Otherwise the new plan was not the cause, and the agent reapplies it.
 
 use serde::{Deserialize, Serialize};
-use sluice_datapath::Problem;
 use sluice_plan::{Epoch, Hash, NodePlan, PolicyRef, encode};
+use sluice_problem::{Problem, Reason};
 use sluice_seal::PlanSignature;
 
 use crate::Config;
@@ -23,8 +23,6 @@ pub const CONFIRMATION: Key<Confirmation> = Key::new("confirmation");
 pub const OTHER_SUCCESSORS: Key<StoredSuccessors> = Key::new("confirmation-successors");
 /// The hash of a rejected plan's policies, which must not be applied again as part of another plan.
 pub const REJECTED_POLICIES: Key<Hash> = Key::new("confirmation-refused-policies");
-/// The reason that is reported for a rolled-back plan.
-pub const NOT_CONFIRMED: &str = "NotConfirmed";
 
 /// Times are Unix milliseconds, because they outlive the process.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -166,9 +164,7 @@ impl PlanBundle {
 /// Returns the problem that is reported for a rolled-back plan.
 pub fn not_confirmed() -> Problem {
     Problem {
-        policy: None,
-        reason: NOT_CONFIRMED.into(),
-        detail: "the agent lost contact with the operator for longer than rollout.confirmTimeout, and regained it \
+        reason: Reason::NotConfirmed, message: "the agent lost contact with the operator for longer than rollout.confirmTimeout, and regained it \
              after rolling back: check whether the filter drops agent traffic, then apply a new generation"
             .into(),
     }

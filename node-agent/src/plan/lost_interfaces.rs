@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use sluice_datapath::{LocalInterface, Problem, missing_interfaces, selects};
+use sluice_datapath::{LocalInterface, missing_interfaces, selects};
 use sluice_plan::{Interfaces, NodePlan, PolicyRef};
+use sluice_problem::Problem;
+
+use super::failure::PlanFailure;
 
 /// Returns the reason to reject `next`. The operator then sends a plan with the running version of the policy that it names.
-pub fn check(running: &NodePlan, next: &NodePlan, interfaces: &[LocalInterface]) -> Option<Problem> {
+pub fn check(running: &NodePlan, next: &NodePlan, interfaces: &[LocalInterface]) -> Option<PlanFailure> {
     let running_selections: BTreeMap<_, _> =
         selections(running).map(|(policy, selection)| (&policy.uid, selection)).collect();
     for (policy, new) in selections(next) {
@@ -14,9 +17,10 @@ pub fn check(running: &NodePlan, next: &NodePlan, interfaces: &[LocalInterface])
             && old != new
             && let Some(problem) = newly_missing(old, new, interfaces)
         {
-            let detail =
-                format!("{}: {}; the node keeps its previous plan", object_path(policy), problem.detail);
-            return Some(Problem { detail, policy: Some(policy.uid.clone()), ..problem });
+            return Some(PlanFailure {
+                problem: problem.within(&object_path(policy)),
+                policy: Some(policy.uid.clone()),
+            });
         }
     }
     None

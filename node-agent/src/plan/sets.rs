@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sluice_address_set::{AddressSet, Manifest};
-use sluice_datapath::{Datapath, KernelSet, KernelSets, Problem};
+use sluice_datapath::{Datapath, KernelSet, KernelSets};
 use sluice_plan::{Hash, NodePlan};
+use sluice_problem::{Problem, Reason};
 
 use crate::plan::manifests::Manifests;
 use crate::plan::schedule::now;
@@ -23,7 +24,7 @@ pub fn check_capacity(plan: &NodePlan, manifests: &Manifests, limit: u64) -> Res
         "the plan's address sets have {total} prefixes (an IPv6 prefix counts as six), but this node's limit is \
          {limit}: shorten the lists, or give the agent more memory"
     );
-    Err(Problem::new(sluice_datapath::reason::TOO_MANY_PREFIXES, detail))
+    Err(Problem::new(Reason::TooManyPrefixes, detail))
 }
 
 /// Builds the plan's sets that are new, have changed or have expired entries, and offers them to the data plane. `before` are the
@@ -56,7 +57,7 @@ pub fn offer(
         };
         let _making = tracing::info_span!("make-set", name).entered();
         let contents = read(store, bytes, former)
-            .map_err(|detail| Problem::new("InvalidSet", format!("address set {name}: {detail}")))?;
+            .map_err(|detail| Problem::new(Reason::InvalidSet, format!("address set {name}: {detail}")))?;
         let set = KernelSet::make_without(hash, contents, expired).map_err(|error| Problem::from(&error))?;
         offered.insert(name.clone(), Arc::new(set));
     }

@@ -1,11 +1,12 @@
 //! Converts the result of applying a plan into protobuf messages for the operator.
 
-use sluice_datapath::{Applied, InterfaceOutcome, PolicyOutcome, Problem, ProgramFacts, reason};
+use sluice_datapath::{Applied, InterfaceOutcome, PolicyOutcome, ProgramFacts};
 use sluice_plan::{Epoch, Hash};
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::{self, VerdictStage};
 use sluice_proto::{PLAN, set_key};
 
-use crate::plan::commit_confirm::NOT_CONFIRMED;
+use crate::plan::failure::PlanFailure;
 
 /// Reports an active plan, with the hash that was read back from the kernel and the result of each policy.
 pub fn programmed(nonce: u64, epoch: Epoch, plan: Hash, applied: &Applied) -> v1::Verdicts {
@@ -50,49 +51,50 @@ pub fn persisted((key, hash): (String, Hash)) -> v1::ResourceVerdict {
 }
 
 /// Reports that the plan or its sets could not be applied completely. The previous plan stays active.
-pub fn rejected(nonce: u64, epoch: Epoch, plan: Hash, problem: &Problem) -> v1::Verdicts {
+pub fn rejected(nonce: u64, epoch: Epoch, plan: Hash, failure: &PlanFailure) -> v1::Verdicts {
     v1::Verdicts {
         nonce,
         epoch: Some(epoch.into()),
-        resources: vec![rejected_resource(PLAN.into(), plan, problem)],
+        resources: vec![rejected_resource(PLAN.into(), plan, failure)],
     }
 }
 
 /// Reports that this version of an address set is not active, because its plan was rejected.
-pub fn rejected_set(name: &str, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
-    rejected_resource(set_key(name), hash, problem)
+pub fn rejected_set(name: &str, hash: Hash, failure: &PlanFailure) -> v1::ResourceVerdict {
+    rejected_resource(set_key(name), hash, failure)
 }
 
-fn rejected_resource(key: String, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
+fn rejected_resource(key: String, hash: Hash, failure: &PlanFailure) -> v1::ResourceVerdict {
+    let PlanFailure { problem, policy } = failure;
     // An unconfirmed plan was active until its rollback.
-    let was_active = problem.reason == NOT_CONFIRMED;
+    let was_active = problem.reason == Reason::NotConfirmed;
     let stage = if was_active { VerdictStage::RolledBack } else { VerdictStage::Rejected };
     v1::ResourceVerdict {
         key,
         hash: hash.0.to_vec(),
         stage: stage.into(),
-        reason: problem.reason.clone(),
-        detail: problem.detail.clone(),
-        rejected_policy: problem.policy.clone().unwrap_or_default(),
+        reason: problem.reason.to_string(),
+        detail: problem.message.clone(),
+        rejected_policy: policy.clone().unwrap_or_default(),
         ..v1::ResourceVerdict::default()
     }
 }
 
 /// A policy is programmed if it runs on every interface that it selects. It is accepted while it only waits for the node's turn.
 fn policy(outcome: &PolicyOutcome) -> v1::PolicyVerdict {
-    let main_problem = outcome.problems.iter().min_by_key(|problem| problem.reason == reason::PENDING);
+    let main_problem = outcome.problems.iter().min_by_key(|problem| problem.reason == Reason::Pending);
     let stage = match main_problem {
         None => VerdictStage::Programmed,
-        Some(problem) if problem.reason == reason::PENDING => VerdictStage::Accepted,
+        Some(problem) if problem.reason == Reason::Pending => VerdictStage::Accepted,
         Some(_) => VerdictStage::Rejected,
     };
-    let details: Vec<_> = outcome.problems.iter().map(|problem| problem.detail.as_str()).collect();
-    let note = |note: &Problem| v1::Note { reason: note.reason.clone(), detail: note.detail.clone() };
+    let details: Vec<_> = outcome.problems.iter().map(|problem| problem.message.as_str()).collect();
+    let note = |note: &Problem| v1::Note { reason: note.reason.to_string(), detail: note.message.clone() };
     v1::PolicyVerdict {
         uid: outcome.policy.uid.clone(),
         generation: outcome.policy.generation,
         stage: stage.into(),
-        reason: main_problem.map_or_default(|problem| problem.reason.clone()),
+        reason: main_problem.map_or_default(|problem| problem.reason.to_string()),
         detail: details.join("; "),
         interfaces: outcome.interfaces.iter().map(interface).collect(),
         notes: outcome.notes.iter().map(note).collect(),
@@ -120,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    fn problem(reason: &str) -> Problem {
+    fn problem(reason: Reason) -> Problem {
         Problem::new(reason, format!("{reason} here"))
     }
 
@@ -153,7 +155,7 @@ mod tests {
             5,
             Epoch::default(),
             Hash([1; 32]),
-            &applied(vec![], vec![problem("GenericFallback")]),
+            &applied(vec![], vec![problem(Reason::GenericFallback)]),
         );
         let resource = &verdicts.resources[0];
         assert_eq!((verdicts.nonce, resource.stage()), (5, VerdictStage::Programmed));
@@ -170,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_failed_interface_rejects_the_policy_but_not_the_plan() {
-        let problems = vec![problem("ForeignProgram"), problem("InterfaceMissing")];
+        let problems = vec![problem(Reason::ForeignProgram), problem(Reason::InterfaceMissing)];
         let verdicts = programmed(5, Epoch::default(), Hash([1; 32]), &applied(problems, vec![]));
         assert_eq!(verdicts.resources[0].stage(), VerdictStage::Programmed);
         let policy = &verdicts.resources[0].policies[0];

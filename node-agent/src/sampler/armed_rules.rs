@@ -27,7 +27,7 @@ pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
         let mut rule = translate(armed, guard, origin);
         rule.listed.truncate(sources_left);
         sources_left -= rule.listed.len();
-        if armed.needs_challenge {
+        if armed.kind.truncation().is_some_and(|truncation| truncation.needs_challenge) {
             rules.push(StandbyRule {
                 class: packet_class::SYN,
                 protocol: protocol::TCP,
@@ -38,7 +38,7 @@ pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
         }
         if armed.rule.is_capacity() {
             capacities.push(rule);
-        } else if armed.truncated != Some(Truncated::None) {
+        } else if armed.kind.truncated() != Some(Truncated::None) {
             rules.push(rule);
         }
     }
@@ -70,7 +70,7 @@ fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
 fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
     let settings = guard.settings();
     let description = armed.rule.traffic.description();
-    let capacity = armed.limit.as_ref();
+    let capacity = armed.kind.limit();
     let limit = match description.action {
         armed_action::CAPACITY => capacity.map_or(0, Limit::bucket_per_second),
         armed_action::LIMIT => echo_limit(settings.packets_per_second),
@@ -96,14 +96,14 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         starts_exhausted: capacity.is_some_and(|limit| limit.starts_exhausted),
         client_rates: client_rates(armed),
         spared,
-        listed: armed.banned.iter().map(|source| (armed.rule.listed_prefix(*source), 0)).collect(),
+        listed: armed.kind.banned().iter().map(|source| (armed.rule.listed_prefix(*source), 0)).collect(),
         began: origin + Duration::from_millis((armed.began - READ_DELAY_MS).max(0).unsigned_abs()),
-        passed_lengths: armed.passed_lengths.clone(),
+        passed_lengths: armed.kind.passed_lengths(),
     }
 }
 
 fn client_rates(armed: &Armed) -> Vec<ClientRate> {
-    let Some((limit, port)) = armed.limit.as_ref().zip(armed.rule.traffic.port()) else { return Vec::new() };
+    let Some((limit, port)) = armed.kind.limit().zip(armed.rule.traffic.port()) else { return Vec::new() };
     let service = SocketAddr::new(armed.rule.target.addr(), port);
     limit
         .allowances
@@ -115,19 +115,19 @@ fn client_rates(armed: &Armed) -> Vec<ClientRate> {
 /// Returns the flags that depend on the rule's state.
 fn changing_flags(armed: &Armed) -> u32 {
     let mut flags = 0;
-    if armed.truncated == Some(Truncated::Few) {
+    if armed.kind.truncated() == Some(Truncated::Few) {
         flags |= PROBES;
     }
-    if armed.truncated == Some(Truncated::Silenced) {
+    if armed.kind.truncated() == Some(Truncated::Silenced) {
         flags |= SILENT;
     }
-    if armed.passes_stubs {
+    if armed.kind.passes_stubs() {
         flags |= PASSES_STUBS;
     }
     if !armed.has_trickle {
         flags |= NO_TRICKLE;
     }
-    if armed.limit.as_ref().is_some_and(|limit| limit.uses_ranks) {
+    if armed.kind.limit().is_some_and(|limit| limit.uses_ranks) {
         flags |= SPARES_REGULARS;
     }
     flags

@@ -132,7 +132,8 @@ fn note(sample: &FlowSample, reaction: Option<Reaction>, late: Duration) -> Samp
         failsafe: sample.is_failsafe,
         decapsulated: sample.flow.is_some_and(|flow| flow.was_decapsulated()),
         defended: false,
-        trickled: sample.verdict == SampleVerdict::Pass && sample.flow.is_some_and(|flow| flow.has_trickled()),
+        trickled: sample.verdict == SampleVerdict::Pass
+            && sample.flow.is_some_and(|flow| flow.has_trickled()),
         no_such_name,
     }
 }

@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Instant;
 
-use sluice_datapath::{DefenceHandle, DefenceView, FlowSample, Problem, SampleVerdict, receivers};
+use sluice_datapath::{DefenceHandle, DefenceView, FlowSample, SampleVerdict, receivers};
 use sluice_flood::detect::{CapturedPacket, Rate};
 use sluice_flood::mine::Packet;
 use sluice_flood::standby::{Guard, LeaderRules, NodeSample, Rule, Treatment};
 use sluice_plan::{NodePlan, Standby, StandbyDefence, protocol};
 use sluice_policy::Threshold;
+use sluice_problem::Problem;
 use sluice_proto::v1::{self, SampleNote};
 
 use super::facts::{DNS_PORT, Facts};

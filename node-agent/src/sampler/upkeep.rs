@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sluice_datapath::{Datapath, Problem};
+use sluice_datapath::Datapath;
 use sluice_plan::NodePlan;
+use sluice_problem::Problem;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 

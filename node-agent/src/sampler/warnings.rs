@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sluice_datapath::{Datapath, Problem, challenging_filters, reason};
+use sluice_datapath::{Datapath, challenging_filters};
 use sluice_flood::standby::{Guard, Warning};
 use sluice_plan::NodePlan;
+use sluice_problem::{Problem, Reason};
 
 /// The warning needs this many clients in a row that did not answer. A single client's own firewall may drop the challenge.
 const MIN_UNANSWERED_CLIENTS: u64 = 5;
@@ -23,7 +24,7 @@ pub fn of_challenges(datapath: &Datapath, plan: &NodePlan) -> Vec<(String, Probl
                   `kubectl sluice check --traffic` shows whether the challenge or its reset is lost";
     let uids =
         challenging_filters(plan).into_iter().map(|position| plan.filters.parts[position].policy.uid.clone());
-    uids.map(|uid| (uid, Problem::new(reason::CHALLENGE_UNANSWERED, detail.to_owned()))).collect()
+    uids.map(|uid| (uid, Problem::new(Reason::ChallengeUnanswered, detail.to_owned()))).collect()
 }
 
 /// Returns one warning for each reason, with the uid of the guard's protection.
@@ -37,21 +38,21 @@ pub fn of_guard(guard: &Guard) -> impl Iterator<Item = (String, Problem)> {
 fn describe(warning: Warning) -> Problem {
     match warning {
         Warning::SourcesTranslated(source) => Problem::new(
-            reason::SOURCES_TRANSLATED,
+            Reason::SourcesTranslated,
             format!(
                 "a SYN flood shares the address {source} with clients, so it is left to the kernel's SYN cookies; \
                  if that is a load balancer, make it keep the clients' addresses"
             ),
         ),
         Warning::TruncationUnanswered(address) => Problem::new(
-            reason::DNS_TCP_UNREACHABLE,
+            Reason::DnsTcpUnreachable,
             format!(
                 "new clients of {address} repeat their queries over UDP instead of TCP, which delays them; \
                  if a firewall blocks TCP port 53, open it or set defences.dnsTruncation to false"
             ),
         ),
         Warning::DnsTcpUnreachable(address) => Problem::new(
-            reason::DNS_TCP_UNREACHABLE,
+            Reason::DnsTcpUnreachable,
             format!(
                 "resolvers do not reach TCP port 53 of {address}, so a flood of queries there is not truncated; \
                  open that port in every firewall and filter"

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use sluice_datapath::Problem;
 use sluice_plan::FilterPart;
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::{self, VerdictStage};
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Findings {
         &mut self,
         part: &FilterPart,
         interface: &str,
-        reason: &str,
+        reason: Reason,
         detail: impl std::fmt::Display,
     ) {
         let problem = Problem::new(reason, format!("interface {interface}: {detail}"));
@@ -83,7 +83,7 @@ impl Findings {
         for (uid, filter) in &self.filters {
             let logged = before.filters.get(uid).map_or(&[][..], |previous| &previous.problems);
             for (_, problem) in filter.problems.iter().filter(|problem| !logged.contains(problem)) {
-                tracing::error!(filter = filter.name, reason = problem.reason, "{}", problem.detail);
+                tracing::error!(filter = filter.name, reason = %problem.reason, "{}", problem.message);
             }
         }
     }
@@ -99,17 +99,19 @@ impl Findings {
         verdict.interfaces.extend(offloaded.iter().map(state));
         verdict.selected_interfaces += offloaded.len() as u32;
         verdict.notes.extend(
-            notes.iter().map(|note| v1::Note { reason: note.reason.clone(), detail: note.detail.clone() }),
+            notes
+                .iter()
+                .map(|note| v1::Note { reason: note.reason.to_string(), detail: note.message.clone() }),
         );
 
         for (interface, problem) in problems {
             verdict.interfaces.retain(|state| state.name != *interface);
             if verdict.stage() == VerdictStage::Rejected {
-                verdict.detail = format!("{}; {}", verdict.detail, problem.detail);
+                verdict.detail = format!("{}; {}", verdict.detail, problem.message);
             } else {
                 verdict.set_stage(VerdictStage::Rejected);
-                verdict.reason = problem.reason.clone();
-                verdict.detail = problem.detail.clone();
+                verdict.reason = problem.reason.to_string();
+                verdict.detail = problem.message.clone();
             }
         }
     }
@@ -158,7 +160,7 @@ mod tests {
         findings.offload(&part, "eth0");
         findings.offload(&part, "eth1");
         assert_eq!(amended(&findings), (VerdictStage::Programmed, 2, 2, String::new()));
-        findings.reject(&part, "eth1", "OffloadRefused", "the table is full");
+        findings.reject(&part, "eth1", Reason::OffloadRefused, "the table is full");
         assert_eq!(
             amended(&findings),
             (VerdictStage::Rejected, 1, 2, "interface eth1: the table is full".into())

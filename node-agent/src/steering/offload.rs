@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use sluice_datapath::{LocalInterface, ntuple, reason};
+use sluice_datapath::{LocalInterface, ntuple};
 use sluice_plan::flower::FlowerFilter;
+use sluice_problem::Reason;
 use sluice_tc::{Placement, Tc};
 
 use super::findings::Findings;
@@ -62,7 +63,7 @@ impl Offloads {
                 findings.offload(part, &interface.name);
                 let refusal = nic.refused.get(&part.policy.uid).map(|refusal| &refusal.message);
                 if let Some(message) = refusal.or(failure.as_ref()) {
-                    findings.reject(part, &interface.name, reason::OFFLOAD_REFUSED, message);
+                    findings.reject(part, &interface.name, Reason::OffloadRefused, message);
                 }
             }
             if offloads.is_empty()

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use sluice_datapath::{ntuple, reason};
+use sluice_datapath::ntuple;
 use sluice_netdev::Facts;
 use sluice_plan::QueueRule;
+use sluice_problem::Reason;
 
 use super::findings::Findings;
 use super::node::Node;
@@ -76,7 +77,7 @@ impl InstalledRules {
                     findings.reject(
                         node.filter(*filter),
                         &interface.name,
-                        reason::STEERING_REFUSED,
+                        Reason::SteeringRefused,
                         &refusal.message,
                     );
                 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sluice_datapath::reason;
+use sluice_problem::Reason;
 use sluice_tc::{ShapeClass, Tc};
 
 use super::findings::Findings;
@@ -36,7 +36,7 @@ pub async fn sync(tc: &Tc, node: &Node<'_>, shaped: &mut BTreeSet<u32>, findings
             tracing::warn!(interface = interface.name, %error, "cannot remove the qdisc");
         }
         for (_, shape) in shapes {
-            findings.reject(node.filter(shape.filter), &interface.name, reason::SHAPING_REFUSED, &error);
+            findings.reject(node.filter(shape.filter), &interface.name, Reason::ShapingRefused, &error);
         }
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use sluice_abi::{ANY_QUEUE, TargetKey};
-use sluice_datapath::{LinkMode, LocalInterface, Problem, RedirectMaps, reason};
+use sluice_datapath::{LinkMode, LocalInterface, RedirectMaps};
 use sluice_netdev::Nic;
 use sluice_plan::steering::{Redirect, RedirectTarget};
+use sluice_problem::{Problem, Reason};
 
 use super::findings::Findings;
 use super::node::Node;
@@ -56,7 +57,7 @@ pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
         for redirect in redirects {
             for from in ingress_interfaces(node, redirect.filter) {
                 let detail = format!("cannot write the redirect targets: {error}");
-                findings.reject(node.filter(redirect.filter), &from.name, reason::KERNEL_ERROR, detail);
+                findings.reject(node.filter(redirect.filter), &from.name, Reason::KernelError, detail);
             }
         }
     }
@@ -75,7 +76,7 @@ pub fn check_sockets(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findin
                 let detail = format!(
                     "no application has registered the socket {name}, so {effect}: start the application, or correct redirect.socket"
                 );
-                findings.reject(node.filter(redirect.filter), &from.name, reason::SOCKET_MISSING, detail);
+                findings.reject(node.filter(redirect.filter), &from.name, Reason::SocketMissing, detail);
             }
         }
     }
@@ -101,7 +102,7 @@ fn mtu_warning(name: &str, from: &LocalInterface, to: &Nic) -> Problem {
         "the redirect target {name} has MTU {}, so longer packets from {} are lost: raise it to {}",
         to.mtu, from.name, from.mtu
     );
-    Problem::new(reason::REDIRECT_MTU, detail)
+    Problem::new(Reason::RedirectMtuTooSmall, detail)
 }
 
 /// Returns the keys under which the program on `from` looks an interface target up.
@@ -112,7 +113,7 @@ fn keys(target: &RedirectTarget, from: &LocalInterface) -> impl Iterator<Item = 
 
 /// Says why an interface cannot be a redirect target.
 struct Obstacle {
-    reason: &'static str,
+    reason: Reason,
     problem: &'static str,
     fix: &'static str,
 }
@@ -121,11 +122,11 @@ struct Obstacle {
 fn resolve<'a>(node: &Node<'a>, from: &LocalInterface, name: &str) -> Result<&'a Nic, Obstacle> {
     let named =
         node.facts.nics.iter().find(|nic| nic.name == name || nic.alt_names.iter().any(|alt| alt == name));
-    let missing = |problem, fix| Obstacle { reason: reason::REDIRECT_TARGET_MISSING, problem, fix };
+    let missing = |problem, fix| Obstacle { reason: Reason::RedirectTargetMissing, problem, fix };
     let nic = named.ok_or(missing("does not exist", "create it, or correct redirect.interface"))?;
     if nic.without_ethernet {
         return Err(Obstacle {
-            reason: reason::NO_ETHERNET,
+            reason: Reason::NoEthernet,
             problem: "does not carry Ethernet frames",
             fix: "name an Ethernet interface",
         });
@@ -143,7 +144,7 @@ fn resolve<'a>(node: &Node<'a>, from: &LocalInterface, name: &str) -> Result<&'a
             _ => "select it in an XdpFilter, which most drivers need, or write attach.mode: Generic",
         };
         return Err(Obstacle {
-            reason: reason::EGRESS_CLOSED,
+            reason: Reason::EgressClosed,
             problem: "does not accept frames from native XDP",
             fix,
         });

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use sluice_crds::reason;
+use sluice_problem::Reason;
 
 use crate::balancer::port_name;
 
@@ -43,13 +43,13 @@ pub enum BackendError {
 
 impl BackendError {
     /// Returns the reason for the balancer's conditions.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
-            BackendError::Pod { .. } => reason::POD_BACKEND,
+            BackendError::Pod { .. } => Reason::PodBackend,
             BackendError::DirectoryMode | BackendError::NoService { .. } | BackendError::Unread { .. } => {
-                reason::SERVICE_NOT_FOUND
+                Reason::ServiceNotFound
             }
-            BackendError::Address { .. } | BackendError::Port { .. } => reason::SERVICE_MISMATCH,
+            BackendError::Address { .. } | BackendError::Port { .. } => Reason::ServiceMismatch,
         }
     }
 }

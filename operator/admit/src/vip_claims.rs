@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_crds::{MAX_PORTS, reason};
+use sluice_crds::MAX_PORTS;
 use sluice_policy::{AddressPool, Balancer};
+use sluice_problem::{Problem, Reason};
 
 use crate::address_owner::Owner;
 use crate::backend_error::BackendError;
@@ -43,16 +44,22 @@ pub enum ClaimError {
     Backends(#[from] BackendError),
 }
 
+impl From<ClaimError> for Problem {
+    fn from(error: ClaimError) -> Problem {
+        Problem::new(error.reason(), error.to_string())
+    }
+}
+
 impl ClaimError {
     /// Returns the reason for the balancer's conditions.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
             ClaimError::Conflict { .. }
             | ClaimError::PortConflict { .. }
             | ClaimError::SelectionConflict { .. }
-            | ClaimError::TooManyPorts { .. } => reason::CONFLICT,
-            ClaimError::NotGranted { .. } => reason::ADDRESS_NOT_GRANTED,
-            ClaimError::InUse { .. } => reason::ADDRESS_IN_USE,
+            | ClaimError::TooManyPorts { .. } => Reason::Conflict,
+            ClaimError::NotGranted { .. } => Reason::AddressNotGranted,
+            ClaimError::InUse { .. } => Reason::AddressInUse,
             ClaimError::Backends(error) => error.reason(),
         }
     }

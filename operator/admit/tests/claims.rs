@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use sluice_admit::{Claim, Taken, admit_balancer, grant_claims};
 use sluice_crds::XdpLoadBalancer;
 use sluice_policy::{AddressPool, Balancer, VipPort};
+use sluice_problem::Reason;
 
 /// Its uid is its name.
 fn balancer(namespace: &str, name: &str, created: i64, address: &str) -> Balancer {
@@ -31,7 +32,7 @@ fn refused(
 ) -> BTreeMap<String, (&'static str, String)> {
     let claims = claims.iter().map(|newest| Claim { newest, active: None });
     let refused = grant_claims(claims, pools, taken).rejected;
-    refused.into_iter().map(|(uid, why)| (uid.to_owned(), (why.reason(), why.to_string()))).collect()
+    refused.into_iter().map(|(uid, why)| (uid.to_owned(), (why.reason().name(), why.to_string()))).collect()
 }
 
 #[test]
@@ -218,6 +219,6 @@ fn another_namespace_cannot_take_the_vip_of_a_running_balancer() {
         let grants = grant_claims(claims, &[pool("203.0.113.0/24", &[])], &taken);
         assert_eq!(grants.granted[shop.object.uid.as_str()], &shop);
         assert_eq!(grants.granted[before.object.uid.as_str()], &before);
-        assert_eq!(grants.rejected[before.object.uid.as_str()].reason(), "AddressInUse");
+        assert_eq!(grants.rejected[before.object.uid.as_str()].reason(), Reason::AddressInUse);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use sluice_plan::{Epoch, Hash, fleet_hash};
+use sluice_problem::Reason;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{
     AskHave, Have, Hello, Resource, ResourceVerdict, Shards, SignedPolicies, Update, VerdictStage, Verdicts,
@@ -370,7 +371,7 @@ impl SyncState {
                     self.held.insert(resource.key.clone(), hash);
                 }
                 // The fleet hash did not match, so the versions of the individual resources are unknown.
-                _ if resource.reason == "HashMismatch" => {
+                _ if Reason::named(&resource.reason) == Reason::HashMismatch => {
                     self.held.insert(resource.key.clone(), Hash::default());
                     // Each epoch is resent only once.
                     if let Some(sent) = self.last_sent

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use sluice_admit::ClaimError;
 use sluice_plan::{Failsafe, Fleet, Hash};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef, with_ssh_ports};
+use sluice_problem::{Problem, Reason};
 use sluice_sets::{Contents, FeedExceptions};
 
 use crate::cni::CniSettings;
@@ -127,8 +128,7 @@ impl Snapshot {
 pub struct RejectedEdit {
     pub rejected: ObjectRef,
     pub running: Running,
-    pub reason: &'static str,
-    pub message: String,
+    pub problem: Problem,
 }
 
 /// The replacement for a version that a node has rejected.
@@ -163,11 +163,11 @@ pub enum Rejection {
 
 impl Rejection {
     /// Returns the `reason` for the status conditions.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
             Rejection::Claim(claim) => claim.reason(),
-            Rejection::Set(_) => sluice_crds::reason::UNKNOWN_SET,
-            Rejection::Limit(_) => sluice_crds::reason::INVALID,
+            Rejection::Set(_) => Reason::UnknownSet,
+            Rejection::Limit(_) => Reason::Invalid,
         }
     }
 }

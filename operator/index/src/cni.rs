@@ -6,9 +6,6 @@ use ipnet::IpNet;
 use sluice_crds::Kind;
 use sluice_policy::{AttachMode, Filter, Hook, Interfaces};
 
-/// The reason of a conflict in a policy's status.
-pub const CNI_CONFLICT: &str = "CniConflict";
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CniSettings {
     /// `None` if Cilium is absent or uses no XDP.

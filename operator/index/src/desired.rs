@@ -38,7 +38,7 @@ pub struct Desired {
     /// The approval annotations of XdpMitigations, by name. True approves and false rejects.
     pub approvals: BTreeMap<String, bool>,
     /// Read errors. The affected objects keep their last readable contents.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<SourceError>,
     /// `None` if the configuration has not been readable since this process started.
     pub fleet: Option<Fleet>,
     /// The failsafe ports that apply while no node has Kubernetes. `None` in a cluster, and if the configuration lists its ports.
@@ -206,13 +206,13 @@ impl fmt::Display for ObjectKey {
 
 /// A part of the source that could not be applied, with its location and a fix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Problem {
+pub struct SourceError {
     /// The file with line and column, or the object's name.
     pub place: String,
     pub message: String,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for SourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", printable(&self.place), printable(&sluice_crds::abridged(&self.message)))
     }

@@ -20,7 +20,7 @@ use sluice_policy::{Balancer, Feed, Filter};
 use sluice_sets::Resolution;
 
 use crate::cluster_addresses;
-use crate::desired::{Desired, NodeObject, Object, ObjectKey, Problem};
+use crate::desired::{Desired, NodeObject, Object, ObjectKey, SourceError};
 use crate::entry::{Age, IndexEntry};
 use crate::failsafe_ports::choose_failsafe_ports;
 use crate::node::{KnownNode, Node};
@@ -45,7 +45,7 @@ pub struct Index {
     /// The announcements of mitigations.
     escalations: Vec<UpstreamRequest>,
     /// By uid, the only node that gets a mitigation.
-    confined_mitigations: BTreeMap<String, String>,
+    confined_mitigations: BTreeMap<String, Option<String>>,
     /// By protection uid.
     standby_decisions: BTreeMap<String, sluice_policy::StandbyDecisions>,
     /// A user has paused automatic dropping.
@@ -112,7 +112,7 @@ impl Index {
         (node.runs_agent == Some(true)).then_some(node.since)
     }
 
-    pub fn problems(&self) -> &[Problem] {
+    pub fn problems(&self) -> &[SourceError] {
         &self.desired.problems
     }
 

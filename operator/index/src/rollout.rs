@@ -6,6 +6,8 @@
 //! Call [`RolloutContext::begin`] for a new version. Call [`RolloutContext::step`] whenever a node reports or a hold may have
 //! ended. A step that starts a wave invalidates the observations of that wave's nodes, so the next step needs new observations.
 
+use crate::monotonic::Monotonic;
+
 mod command;
 mod failure;
 mod gates;
@@ -43,7 +45,7 @@ pub enum NodePhase {
     /// The node rejected a plan that also has a new version of another policy, which may be the cause.
     RejectedWithOthers(String),
     /// Holds the time of the agent's last message in Unix milliseconds, or `None` if this process has never received one.
-    Unreachable(Option<i64>),
+    Unreachable(Option<Monotonic>),
 }
 
 /// A node's rates in packets per second.

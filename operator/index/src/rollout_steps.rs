@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use sluice_policy::{Filter, Gates, ObjectRef, Rollout, Share};
 
 use crate::entry::IndexEntry;
+use crate::monotonic::Monotonic;
 use crate::node::KnownNode;
 use crate::rollout::{
     NodeObservation, NodePhase, Phase, Progress, RolloutCommand, RolloutContext, RolloutSummary,
@@ -47,7 +48,7 @@ impl RolloutState {
         uid: &str,
         observations: &[NodeObservation],
         awaits_other_rollout: bool,
-        now: i64,
+        now: Monotonic,
     ) -> RolloutSummary {
         RolloutContext { awaits_other_rollout, ..self.context(uid, None) }.summary(
             &self.progress,
@@ -170,7 +171,7 @@ impl IndexEntry {
         &self,
         newest: Option<&Filter>,
         nodes: &[KnownNode],
-        now: i64,
+        now: Monotonic,
     ) -> Option<RolloutState> {
         let target = newest.map(|filter| filter.object.generation);
         let settings = match newest {
@@ -234,7 +235,7 @@ impl IndexEntry {
     }
 
     /// Returns the time of the last wave or rollback, in Unix milliseconds.
-    pub(crate) fn moved_at(&self) -> Option<i64> {
+    pub(crate) fn moved_at(&self) -> Option<Monotonic> {
         self.rollout.as_ref().map(|rollout_state| rollout_state.progress.since)
     }
 
@@ -249,7 +250,7 @@ impl IndexEntry {
         &mut self,
         observations: &[NodeObservation],
         awaits_other_rollout: bool,
-        now: i64,
+        now: Monotonic,
     ) -> bool {
         let command = self.command();
         let Some(rollout_state) = &mut self.rollout else { return false };
@@ -261,7 +262,7 @@ impl IndexEntry {
     }
 
     /// Returns the end of the current hold, in Unix milliseconds.
-    pub(crate) fn holds_until(&self) -> Option<i64> {
+    pub(crate) fn holds_until(&self) -> Option<Monotonic> {
         let rollout_state = self.rollout.as_ref()?;
         rollout_state.context(&self.uid, None).holds_until(&rollout_state.progress)
     }

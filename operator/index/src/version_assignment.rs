@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sluice_policy::{Filter, NodeSelector};
 
 use crate::entry::IndexEntry;
+use crate::monotonic::Monotonic;
 use crate::node::KnownNode;
 use crate::rollout::{Gate, Phase};
 use crate::rollout_state::RolloutState;
@@ -26,8 +27,8 @@ pub struct Assigned {
 /// The facts that decide which rollout is blamed when a node rejects a plan with several new versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Newest {
-    /// The start of the current wave, in Unix milliseconds.
-    pub since: i64,
+    /// The start of the current wave.
+    pub since: Monotonic,
     /// The rollout has already been retried, and will not be retried again.
     pub again: bool,
     /// `autoRollback` is on.
@@ -35,7 +36,7 @@ pub struct Newest {
     /// The rollout is halted by `maxRejects`.
     pub halted: bool,
     /// The start of the current hold, if the wave is complete.
-    pub held: Option<i64>,
+    pub held: Option<Monotonic>,
     /// How many nodes may reject the version.
     pub max_rejects: usize,
 }
@@ -61,8 +62,8 @@ impl Newest {
 pub(crate) enum Versions<'a> {
     /// All nodes get the same version.
     One(Arc<Filter>),
-    /// Only the node with this name gets the filter, if the filter selects it.
-    OnNode(Arc<Filter>, &'a str),
+    /// Only the node with this name gets the filter, if the filter selects it. Without a name, no node does.
+    OnNode(Arc<Filter>, Option<&'a str>),
     Two {
         uid: &'a str,
         newest: Option<Arc<Filter>>,
@@ -119,7 +120,7 @@ impl<'a> Versions<'a> {
     pub fn for_node(&self, node: &KnownNode, now: i64) -> Option<(&Arc<Filter>, bool)> {
         let (filter, is_former) = match self {
             Versions::One(filter) => (filter, false),
-            Versions::OnNode(filter, name) if *name == node.name => (filter, false),
+            Versions::OnNode(filter, name) if *name == Some(node.name) => (filter, false),
             Versions::OnNode(..) => return None,
             Versions::Two { uid, newest, former, holders, rollout_state } => {
                 let canary = is_canary(&rollout_state.rollout, node.labels);

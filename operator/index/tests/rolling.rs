@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_index::rollout::{ANNOTATION, NodeObservation, NodePhase, Phase, STOP_ANNOTATION};
-use sluice_index::{Desired, Index, Node, Object, ObjectKey};
+use sluice_index::{Desired, Index, Monotonic, Node, Object, ObjectKey};
 
 const UID: &str = "uid-of-edge";
 
@@ -64,11 +64,11 @@ impl World {
 
     /// Plans as the reconciler does, then restores the index as a new leader would.
     fn plan(&mut self) {
-        self.index.begin_rollouts(self.now);
+        self.index.begin_rollouts(Monotonic(self.now));
         let snapshot = self.index.snapshot();
         self.index.set_active([], snapshot.filters.iter().chain(&snapshot.expired).map(AsRef::as_ref));
         self.index = Index::restore(self.index.state().clone());
-        self.index.begin_rollouts(self.now);
+        self.index.begin_rollouts(Monotonic(self.now));
     }
 
     /// Reports that every node has programmed its assigned version, and lets the hold elapse.
@@ -85,7 +85,7 @@ impl World {
                 ns_per_packet: None,
             });
             let seen: BTreeMap<String, Vec<NodeObservation>> = [(UID.to_owned(), seen.collect())].into();
-            self.index.observe_rollouts(&seen, self.now);
+            self.index.observe_rollouts(&seen, Monotonic(self.now));
         }
         self.plan();
     }
@@ -427,7 +427,7 @@ fn the_summary_of_a_staged_deletion_describes_a_removal() {
         if state != NodePhase::Programmed {
             rollout.progress.phase = Phase::Halted(sluice_index::rollout::Gate::Rejects);
         }
-        rollout.summary(UID, &seen, false, world.now).message
+        rollout.summary(UID, &seen, false, Monotonic(world.now)).message
     };
     assert_eq!(message(NodePhase::Programmed), "removed from 3 of 3 nodes");
     let halted = message(NodePhase::Rejected("TooLarge: no".to_owned()));
@@ -469,7 +469,7 @@ impl World {
     fn command(&mut self, mut filter: Value, annotations: &Value) -> &sluice_index::IndexEntry {
         filter["metadata"]["annotations"] = annotations.clone();
         self.save([filter]);
-        self.index.observe_rollouts(&BTreeMap::new(), self.now);
+        self.index.observe_rollouts(&BTreeMap::new(), Monotonic(self.now));
         self.plan();
         self.index.state().entries.values().next().expect("one filter")
     }

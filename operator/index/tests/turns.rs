@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 use sluice_crds::Kind;
 use sluice_index::rollout::{NodeObservation, NodePhase};
-use sluice_index::{Desired, Index, Node, Object, ObjectKey};
+use sluice_index::{Desired, Index, Monotonic, Node, Object, ObjectKey};
 
 const NODES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
 const FILTERS: [&str; 3] = ["a", "b", "c"];
@@ -28,7 +28,7 @@ fn begin(holds: [&str; 3]) -> Index {
         (ObjectKey::new(Kind::XdpFilter, "", name), Arc::new(Object::Filter(filter)))
     });
     index.update(Arc::new(Desired { synced: true, objects: objects.collect(), ..Desired::default() }));
-    index.begin_rollouts(0);
+    index.begin_rollouts(Monotonic(0));
     index
 }
 
@@ -42,7 +42,7 @@ fn say(index: &mut Index, now: i64, words: [NodePhase; 3]) -> [usize; 3] {
         });
         (uid.to_owned(), seen.collect())
     });
-    index.observe_rollouts(&reports.collect(), now);
+    index.observe_rollouts(&reports.collect(), Monotonic(now));
     let rollout_state = index.snapshot().rolling;
     FILTERS.map(|uid| rollout_state[uid].values().filter(|assigned| assigned.newest.is_some()).count())
 }
@@ -109,7 +109,7 @@ fn overdue_wave_does_not_hide_later_deadlines() {
     for (now, next, why) in
         [(999, 1_000, "a"), (1_000, 10_000, "b"), (10_000, 60_000, a_minute), (60_000, 3_600_000, "c")]
     {
-        assert_eq!(index.next_wave(now), Some(next), "{why}");
+        assert_eq!(index.next_wave(Monotonic(now)), Some(Monotonic(next)), "{why}");
     }
-    assert_eq!(index.next_wave(3_600_000), None);
+    assert_eq!(index.next_wave(Monotonic(3_600_000)), None);
 }

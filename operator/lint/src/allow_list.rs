@@ -4,6 +4,7 @@ mod outgoing;
 
 use sluice_policy::match_space::{MatchSpace, PacketKind};
 use sluice_policy::{CLUSTER, Filter, IcmpFamily, IcmpMatch, Match, Mode, PortRange, Rule};
+use sluice_problem::Reason;
 
 use crate::bounds::possible_packets;
 use crate::direction::Direction;
@@ -11,7 +12,7 @@ use crate::machine::{Chain, Machine};
 use crate::traffic_class::{
     EPHEMERAL, TCP, TrafficClass, UDP, acknowledged, from_port, icmp, packets_of, protocol, to_ports,
 };
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 /// Masquerading picks any port from 1024 on. These ports test whether a rule passes more than the node's own ephemeral range.
 const ABOVE_EPHEMERAL: PortRange = PortRange { first: 61_000, last: 65_535 };

@@ -9,12 +9,13 @@ use sluice_policy::match_space::{Field, MatchSpace, PacketKind, Product};
 use sluice_policy::{
     Action, AttachMode, CLUSTER, Filter, FragmentKind, Hook, Match, Mode, PrefixSet, Rule, TcpFlags,
 };
+use sluice_problem::Reason;
 
 use crate::allow_list::final_drop;
 use crate::bounds::{certain_packets, possible_packets};
 use crate::machine::{Chain, Machine};
 use crate::traffic_class::{SYN, TCP, UDP, between_ports, packets_of, protocol};
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 const IP_IN_IP: u8 = 4;
 /// Stands for any source port that a client picks.

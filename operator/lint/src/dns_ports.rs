@@ -1,8 +1,9 @@
 //! Warns about dropping rules that read every UDP payload as a DNS message.
 
 use sluice_policy::{Action, Filter, Match, Rule};
+use sluice_problem::Reason;
 
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 pub(crate) fn warnings(filter: &Filter) -> impl Iterator<Item = Warning> {
     filter.rules.iter().filter_map(warning)

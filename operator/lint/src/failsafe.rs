@@ -7,13 +7,14 @@ use std::net::IpAddr;
 use sluice_plan::FailsafeEntry;
 use sluice_policy::match_space::{Field, MatchSpace, PacketKind};
 use sluice_policy::{Action, Filter, Mode, PrefixSet, Rule};
+use sluice_problem::Reason;
 
 use crate::allow_list::drops_everything;
 use crate::bounds::Bounds;
 use crate::context::LintContext;
 use crate::direction::Direction;
 use crate::traffic_class::TrafficClass;
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 /// `bounds` has the packets of each rule. Default actions get no warning, because they are meant to spare the failsafe.
 pub(crate) fn warnings(filter: &Filter, bounds: &[Bounds], context: &LintContext) -> Vec<Warning> {

@@ -29,7 +29,7 @@ pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use context::LintContext;
 pub use direction::Direction;
 pub use names::interface_name_warnings;
-pub use warning::{Reason, Warning};
+pub use warning::Warning;
 
 /// Returns the warnings about a filter in the order of its rules, and then those about the whole filter.
 pub fn lint(filter: &Filter, context: &LintContext) -> Vec<Warning> {

@@ -13,9 +13,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_policy::{AttachMode, Filter, Hook};
+use sluice_problem::Reason;
 
 use crate::direction::Direction;
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 pub(crate) use chain::Chain;
 pub use closed::VipRules;
 pub use families::{Family, Regions};

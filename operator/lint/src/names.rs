@@ -2,8 +2,9 @@
 
 use sluice_crds::printable;
 use sluice_policy::Interfaces;
+use sluice_problem::Reason;
 
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 /// Warns about wildcards under `names`, where they are compared literally.
 pub fn interface_name_warnings(interfaces: &Interfaces) -> Vec<Warning> {

@@ -3,10 +3,11 @@
 //! Limits with different keys get no warning. A limit for each source and one for all sources are meant to be combined.
 
 use sluice_policy::{Action, Filter, LimitKey, Mode, Rate, RateLimit, Rule};
+use sluice_problem::Reason;
 
 use crate::bounds::Bounds;
 use crate::shadowing::{TerminalRule, shadowing};
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 /// An enforced rule with the action RateLimit.
 struct LimitRule<'a> {

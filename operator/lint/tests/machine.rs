@@ -5,6 +5,7 @@ use sluice_lint::Direction;
 use sluice_lint::machine::{ContainerNetwork, Interface, Machine, Opening, PortContext, Regions, VipRules};
 use sluice_plan::Fleet;
 use sluice_policy::{Filter, SetDefinition, VipPort};
+use sluice_problem::Reason;
 
 const ALLOW: &str =
     "defaultAction: Drop, rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
@@ -199,8 +200,7 @@ fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
         all[0].nodes.match_labels.insert("role".into(), role.into());
         all[1].nodes.match_labels.insert("role".into(), "web".into());
         let warnings = sluice_lint::lint_all(&[&all[0], &all[1]], &Default::default(), &[]).concat();
-        let has_warning =
-            warnings.iter().any(|warning| warning.reason == sluice_lint::Reason::AllowListIncomplete);
+        let has_warning = warnings.iter().any(|warning| warning.reason == Reason::AllowListIncomplete);
         assert_eq!(has_warning, is_warned, "{interface} of {role}");
     }
 }
@@ -212,7 +212,7 @@ fn a_filter_without_interfaces_completes_an_allow_list_on_any_interface() {
     all[0].priority = 1;
     let is_warned = |filters: &[&Filter]| {
         let warnings = sluice_lint::lint_all(filters, &Default::default(), &[]).concat();
-        warnings.iter().any(|warning| warning.reason == sluice_lint::Reason::AllowListIncomplete)
+        warnings.iter().any(|warning| warning.reason == Reason::AllowListIncomplete)
     };
     assert!(is_warned(&[&all[1]]));
     assert!(!is_warned(&[&all[0], &all[1]]));
@@ -234,8 +234,7 @@ fn the_warnings_about_needed_traffic_follow_the_chain_of_each_interface() {
         all[2].interfaces.names.push("eth1".into());
         let all = Vec::from_iter(&all);
         let warnings = sluice_lint::lint_all(&all, &Default::default(), &[]).concat();
-        let is_incomplete =
-            warnings.iter().any(|warning| warning.reason == sluice_lint::Reason::AllowListIncomplete);
+        let is_incomplete = warnings.iter().any(|warning| warning.reason == Reason::AllowListIncomplete);
         let drops_cluster = sluice_lint::cluster_warning(all[2], &all[..2], &Default::default()).is_some();
         assert_eq!([is_incomplete, drops_cluster], [is_warned; 2], "{patterns:?}");
     }
@@ -305,8 +304,7 @@ fn a_rule_that_its_own_filter_defeats_is_reported() {
         ),
     ] {
         let warnings = sluice_lint::lint_all(&[&filters(&[&spec])[0]], &Default::default(), &[]).concat();
-        let partly_shadowed =
-            warnings.iter().find(|warning| warning.reason == sluice_lint::Reason::PartlyShadowed);
+        let partly_shadowed = warnings.iter().find(|warning| warning.reason == Reason::PartlyShadowed);
         assert_eq!(
             partly_shadowed.map(|warning| warning.message.contains(expected)),
             (!expected.is_empty()).then_some(true),

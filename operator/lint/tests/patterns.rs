@@ -2,7 +2,8 @@
 
 use std::assert_matches;
 
-use sluice_lint::{LintContext, Reason, Warning, lint};
+use sluice_lint::{LintContext, Warning, lint};
+use sluice_problem::Reason;
 
 const LINUX: &str = "'*:64:0:*:mss*20,10:mss,sok,ts,nop,ws:df,id+:0'";
 const BARE: &str = "'4:64:0:0:512,0:::0'";

@@ -1,8 +1,9 @@
 //! What is warned of, and what is not, on policies as users write them.
 #![expect(clippy::unwrap_used, reason = "the policies of a test are valid")]
 
-use sluice_lint::{LintContext, Reason, lint};
+use sluice_lint::{LintContext, lint};
 use sluice_policy::Filter;
+use sluice_problem::Reason;
 
 /// Rules in YAML, and what stands beside them in the spec.
 fn filter(name: &str, beside: &str, rules: &str) -> Filter {

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_saphyr::{Options, Spanned};
-use sluice_index::Problem;
+use sluice_index::SourceError;
 
 use errors::Values;
 use positions::Positions;
@@ -49,7 +49,7 @@ impl YamlFile {
     ///
     /// # Errors
     /// The first syntax error. It quotes no value, because the manifests of other programs may have passwords.
-    pub fn documents(self: &Arc<Self>) -> Result<Vec<(Origin, Value)>, Problem> {
+    pub fn documents(self: &Arc<Self>) -> Result<Vec<(Origin, Value)>, SourceError> {
         let parsed = serde_saphyr::from_str_multiple_with_options(self.positions.text(), self.options());
         let documents: Vec<Spanned<Value>> = parsed.map_err(|error| self.problem(&error, Values::Hidden))?;
         let located = |document: Spanned<Value>| (self.origin(document.referenced.line()), document.value);
@@ -60,7 +60,7 @@ impl YamlFile {
     ///
     /// # Errors
     /// The first syntax error, unknown field or value of the wrong type.
-    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, SourceError> {
         let parsed = serde_saphyr::from_str_with_options(self.positions.text(), self.options());
         parsed.map_err(|error| self.problem(&error, Values::Quoted))
     }
@@ -97,12 +97,12 @@ impl YamlFile {
         }
     }
 
-    fn problem(&self, error: &serde_saphyr::Error, values: Values) -> Problem {
+    fn problem(&self, error: &serde_saphyr::Error, values: Values) -> SourceError {
         let place = match error.location() {
             Some(at) => format!("{}:{}:{}", self.name, at.line(), at.column()),
             None => self.name.clone(),
         };
-        Problem { place, message: self.with_hint(errors::describe(error, &self.positions, values)) }
+        SourceError { place, message: self.with_hint(errors::describe(error, &self.positions, values)) }
     }
 
     /// Adds the first no-break space to a message. Text copied from a web page has them, and the error that they cause may be elsewhere.
@@ -136,7 +136,7 @@ impl Origin {
         format!("{}:{line}", self.file.name)
     }
 
-    pub fn problem(&self, path: &str, message: String) -> Problem {
-        Problem { place: self.place(path), message: self.file.with_hint(message) }
+    pub fn problem(&self, path: &str, message: String) -> SourceError {
+        SourceError { place: self.place(path), message: self.file.with_hint(message) }
     }
 }

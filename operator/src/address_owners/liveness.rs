@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use sluice_index::Desired;
+use sluice_index::{Desired, Monotonic};
 use sluice_status::{NodeRegistry, NodeState};
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 
 /// The failsafe keeps the ports of the kubelet and of SSH open for the cluster.
 const PORTS: [u16; 2] = [10250, 22];
@@ -56,13 +56,14 @@ impl Liveness {
     }
 
     /// Whether the node has an agent, or a kernel that answers while the agent is away.
-    pub fn is_alive(&self, name: &str, node: &NodeState, now: i64) -> bool {
-        let has_answered = |probe: &Probe| now < probe.answered_at.load(Ordering::Relaxed) + SILENCE_MS;
+    pub fn is_alive(&self, name: &str, node: &NodeState, now: Monotonic) -> bool {
+        let has_answered =
+            |probe: &Probe| now < Monotonic(probe.answered_at.load(Ordering::Relaxed)) + SILENCE_MS;
         let may_return = now < node.reconnect_deadline + MAX_ABSENCE_MS;
         !node.is_unreachable(now) || (may_return && self.0.get(name).is_some_and(has_answered))
     }
 
-    pub fn next_check(&self, now: i64) -> Option<i64> {
+    pub fn next_check(&self, now: Monotonic) -> Option<Monotonic> {
         (!self.0.is_empty()).then(|| now + INTERVAL.as_millis() as i64)
     }
 }
@@ -77,7 +78,7 @@ impl Probe {
                 ticks.tick().await;
                 for port in PORTS {
                     if answers(address, port).await {
-                        shared.store(monotonic_ms(), Ordering::Relaxed);
+                        shared.store(monotonic_now().0, Ordering::Relaxed);
                         break;
                     }
                 }

@@ -13,8 +13,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use sluice_crds::{Kind, MAX_SET_ENTRIES};
 use sluice_index::ObjectKey;
-use sluice_lint::Reason;
 use sluice_plan::FailsafeEntry;
+use sluice_problem::Reason;
 use sluice_proto::v1::{AddressReport, AddressRule, HostAddresses, LookUpAddressesRequest};
 use tonic::Status;
 

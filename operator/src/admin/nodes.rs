@@ -10,6 +10,7 @@ use tonic::{Code, Status};
 use super::auth::Principal;
 use super::visibility::Visibility;
 use super::{open_ports, problems};
+use crate::clock::Timestamps;
 use crate::fleet_status::FleetStatus;
 
 /// Returns the named node with its open ports and its problems. An empty name lists all nodes, without those details.
@@ -52,7 +53,7 @@ fn describe(fleet_status: &FleetStatus, name: &str, node: &NodeState) -> NodeSta
         epoch: node.epoch.map(Into::into),
         plan_hash: node.plan.map_or_default(|(hash, _)| hash.short()),
         class: fleet_status.node_class.get(name).cloned().unwrap_or_default(),
-        last_seen: node.last_seen,
+        last_seen: Timestamps::now().to_wall(node.last_seen),
         is_outdated: node.support == Support::Outdated,
         program: node.program,
         ..NodeStatus::default()

@@ -5,12 +5,12 @@ use sluice_index::ObjectKey;
 use sluice_proto::v1::{HealthProblem, NodeStatus};
 
 use super::visibility::Visibility;
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 use crate::fleet_status::FleetStatus;
-use crate::health::{self, Problem, State, Subject};
+use crate::health::{self, FleetProblem, State, Subject};
 
 pub fn of_fleet(status: &FleetStatus, visibility: &Visibility) -> Vec<HealthProblem> {
-    let problems = health::of_fleet(status, monotonic_ms()).problems.into_iter();
+    let problems = health::of_fleet(status, monotonic_now()).problems.into_iter();
     problems.filter(|problem| is_visible(&problem.subject, visibility)).map(Into::into).collect()
 }
 
@@ -18,15 +18,15 @@ pub fn of_fleet(status: &FleetStatus, visibility: &Visibility) -> Vec<HealthProb
 ///
 /// `visibility` is `None` if the caller may list only nodes.
 pub fn add_to_node(node: &mut NodeStatus, status: &FleetStatus, visibility: Option<&Visibility>) {
-    let is_shown = |problem: &Problem| {
+    let is_shown = |problem: &FleetProblem| {
         let is_node = matches!(&problem.subject, Subject::Object(key) if key.kind == Kind::XdpNode);
         problem.state != State::Secondary
             && (is_node || visibility.is_some_and(|allowed| is_visible(&problem.subject, allowed)))
     };
-    let now = monotonic_ms();
-    let of_node: Vec<Problem> =
+    let now = monotonic_now();
+    let of_node: Vec<FleetProblem> =
         health::of_node(status, &node.name, now).into_iter().filter(is_shown).collect();
-    let is_listed = |problem: &Problem| {
+    let is_listed = |problem: &FleetProblem| {
         of_node.iter().any(|listed| listed.subject == problem.subject && listed.reason == problem.reason)
     };
     let of_fleet = health::of_fleet(status, now).problems;

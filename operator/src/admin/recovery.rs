@@ -145,7 +145,7 @@ fn removals(status: &FleetStatus) -> Vec<String> {
 fn cause(input: Option<&StatusInput>) -> String {
     match input.map(|input| &input.rejection) {
         None => "it is missing or unreadable".to_owned(),
-        Some(Some((_, message))) => format!("its last valid version was lost with the store: {message}"),
+        Some(Some(problem)) => format!("its last valid version was lost with the store: {}", problem.message),
         Some(None) => "it does not select them".to_owned(),
     }
 }

@@ -5,18 +5,20 @@ use std::cmp::Reverse;
 use sluice_crds::{BackendHealth, Kind, RolloutStatus};
 use sluice_flood::mitigation::{Attack, MitigationPhase};
 use sluice_index::ObjectKey;
-use sluice_lint::Reason;
 use sluice_policy::{Mode, ProtectionMode};
+use sluice_problem::Reason;
 use sluice_proto::v1::{
     self, FailingNode, ListPoliciesResponse, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse,
 };
 use sluice_status::{
-    BalancerInfo, Detail, NodeCounts, RolloutInfo, SetInfo, StatusInput, object_conditions, rollout_status,
+    BalancerInfo, Detail, NodeCounts, NodeProblem, RolloutInfo, SetInfo, StatusInput, object_conditions,
+    rollout_status,
 };
 use tonic::Status;
 
 use crate::admin::visibility::Visibility;
 use crate::admin::{addresses, problems, recovery};
+use crate::clock::Timestamps;
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::counters::{self, Counter};
 use crate::fleet_status::diagnose::{Diagnosis, said_by};
@@ -91,7 +93,9 @@ pub fn why(key: ObjectKey, name: String, answer: Diagnosis) -> WhyResponse {
     let node = node.as_deref();
     let verdict = node.and_then(|node| node.policies.get(&uid)).cloned();
     let (interfaces, notes) = verdict.map_or_default(|verdict| (verdict.interfaces, verdict.notes));
-    let (enforced, since) = why.enforced.unwrap_or_default();
+    let now = Timestamps::now();
+    let (enforced, since) =
+        why.enforced.map_or_default(|enforced| (enforced.generation, now.to_wall(enforced.since)));
     WhyResponse {
         node: name,
         kind: key.kind.to_string(),
@@ -99,7 +103,7 @@ pub fn why(key: ObjectKey, name: String, answer: Diagnosis) -> WhyResponse {
         policy: key.name,
         generation,
         programmed: why.programmed,
-        reason: why.reason,
+        reason: why.reason.to_string(),
         message: why.message,
         said_by: said_by(why.by).to_owned(),
         enforced,
@@ -144,10 +148,10 @@ fn common_status(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> P
     let conditions = object_conditions(input, counts, jiff::Timestamp::now());
     let ready = conditions.into_iter().find(|condition| condition.type_ == "Ready");
     let (ready, reason, message) = ready.map_or_default(|ready| (ready.status, ready.reason, ready.message));
-    let failing = counts.failing.iter().map(|(node, reason, message)| FailingNode {
+    let failing = counts.failing.iter().map(|NodeProblem { node, problem }| FailingNode {
         node: node.clone(),
-        reason: reason.clone(),
-        message: message.clone(),
+        reason: problem.reason.to_string(),
+        message: problem.message.clone(),
     });
     PolicyStatus {
         kind: key.kind.to_string(),
@@ -212,15 +216,13 @@ fn policy(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> PolicySt
                 assigned: usage.assigned,
                 available: usage.available,
             });
-            let warnings = info
-                .unannounced
-                .iter()
-                .map(|message| format!("{}: {message}", sluice_crds::reason::NOT_ANNOUNCED));
+            let warnings =
+                info.unannounced.iter().map(|message| format!("{}: {message}", Reason::NotAnnounced));
             PolicyStatus { usage: usage.collect(), warnings: warnings.collect(), ..common }
         }
         Detail::BgpPeer(sessions) => PolicyStatus { sessions: sessions.clone(), ..common },
         Detail::Mitigation(record) => {
-            if let Some(escalation) = &record.escalation {
+            if let Some(escalation) = record.kind.escalation() {
                 return PolicyStatus {
                     mode: "Upstream".to_owned(),
                     rules: escalation.route.rules().len().max(1) as u32,

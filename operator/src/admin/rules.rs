@@ -173,7 +173,7 @@ fn defences(
         if !(visibility.allows(key)
             && record.is_active()
             && record.is_enforced()
-            && record.armed_by.contains(name))
+            && record.kind.armed_by().contains(name))
         {
             continue;
         }

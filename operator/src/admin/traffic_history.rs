@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_index::Monotonic;
 use sluice_proto::v1::TrafficPoint;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 use crate::fleet_status::FleetStatus;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -25,7 +26,7 @@ impl TrafficHistory {
             while !points.is_closed() {
                 sleep(INTERVAL).await;
                 let status = fleet_status.borrow().clone();
-                let point = rates(&status, monotonic_ms());
+                let point = rates(&status, monotonic_now());
                 points.send_modify(|points| {
                     if points.len() == MAX_POINTS {
                         points.pop_front();
@@ -47,7 +48,7 @@ impl TrafficHistory {
 }
 
 /// Adds up the current packet rates of all nodes.
-fn rates(status: &FleetStatus, now: i64) -> TrafficPoint {
+fn rates(status: &FleetStatus, now: Monotonic) -> TrafficPoint {
     let mut point =
         TrafficPoint { known: status.nodes.values().any(|node| node.connected), ..TrafficPoint::default() };
     let mut forwarded = 0.0_f64;
@@ -83,12 +84,12 @@ mod tests {
             (node.connected, node.last_report, node.packets_per_second) = (true, last_report, 100.0);
             let total = Total { packets_per_second: 40.0, ..Total::default() };
             node.counters.insert(("u".into(), "flood".into(), "drop".into()), total);
-            (last_report.to_string(), Arc::new(node))
+            (last_report.0.to_string(), Arc::new(node))
         };
         let mut status = FleetStatus::default();
-        assert!(!rates(&status, 0).known);
-        status.nodes = [0, 9_000, 9_500].map(node).into();
-        let point = rates(&status, 10_000);
+        assert!(!rates(&status, Monotonic(0)).known);
+        status.nodes = [0, 9_000, 9_500].map(Monotonic).map(node).into();
+        let point = rates(&status, Monotonic(10_000));
         assert_eq!((point.known, point.received, point.dropped), (true, 200.0, 80.0));
     }
 
@@ -101,9 +102,9 @@ mod tests {
             (name.to_owned(), Arc::new(node))
         };
         let mut status = FleetStatus::default();
-        assert!(!rates(&status, 0).known);
+        assert!(!rates(&status, Monotonic(0)).known);
         status.nodes = [("edge", 300.0, 300.0, 0.0), ("web", 400.0, 0.0, 300.0)].map(node).into();
-        assert_eq!(rates(&status, 0).received, 400.0);
+        assert_eq!(rates(&status, Monotonic(0)).received, 400.0);
     }
 
     #[tokio::test(start_paused = true)]

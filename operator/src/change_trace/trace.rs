@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use sluice_crds::{Kind, reason};
+use sluice_crds::Kind;
 use sluice_index::{Class, IndexEntry, Object, ObjectKey};
 use sluice_status::{NodeCounts, StatusInput};
 use sluice_telemetry::Root;
@@ -29,15 +29,15 @@ pub struct ChangeTrace {
 
 /// Returns the outcome of an object's newest version, once it is known.
 pub fn outcome(input: &StatusInput, counts: &NodeCounts) -> Option<Result<(), String>> {
-    if let Some((why, message)) = input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION) {
-        return Some(Err(format!("{why}: {message}")));
+    if let Some(rejection) = input.own_rejection() {
+        return Some(Err(rejection.to_string()));
     }
     if counts.programmed == counts.desired {
         return Some(Ok(()));
     }
-    let (node, why, message) = counts.failing.first()?;
+    let failing = counts.failing.first()?;
     let have_all_reported = counts.programmed + counts.rejected + counts.unreachable == counts.desired;
-    have_all_reported.then(|| Err(format!("{node}: {why}: {message}")))
+    have_all_reported.then(|| Err(failing.to_string()))
 }
 
 impl ChangeTrace {
@@ -135,6 +135,7 @@ fn edited_at(object: &Object) -> Option<SystemTime> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use sluice_problem::{Problem, Reason};
 
     use super::*;
 
@@ -154,19 +155,23 @@ mod tests {
     fn an_outcome_is_known_once_all_nodes_have_reported() {
         let input = StatusInput::default();
         let state = |desired, programmed, rejected| {
-            let failing = vec![("a".to_owned(), "Why".to_owned(), "because".to_owned()); rejected as usize];
+            let failing = vec![
+                sluice_status::NodeProblem {
+                    node: "a".to_owned(),
+                    problem: Problem::new(Reason::LroOn, "because")
+                };
+                rejected as usize
+            ];
             NodeCounts { desired, programmed, rejected, failing, ..NodeCounts::default() }
         };
         assert_eq!(outcome(&input, &state(2, 1, 0)), None);
         assert_eq!(outcome(&input, &state(2, 0, 1)), None);
         assert_eq!(outcome(&input, &state(2, 2, 0)), Some(Ok(())));
         assert_eq!(outcome(&input, &state(0, 0, 0)), Some(Ok(())), "it selects no node");
-        assert_eq!(outcome(&input, &state(2, 1, 1)), Some(Err("a: Why: because".to_owned())));
-        let refused = |why: &str| StatusInput {
-            rejection: Some((why.to_owned(), "x".to_owned())),
-            ..StatusInput::default()
-        };
-        assert_eq!(outcome(&refused("Invalid"), &state(2, 2, 0)), Some(Err("Invalid: x".to_owned())));
-        assert_eq!(outcome(&refused(reason::MASS_DELETION), &state(2, 2, 0)), Some(Ok(())), "it is enforced");
+        assert_eq!(outcome(&input, &state(2, 1, 1)), Some(Err("a: LroOn: because".to_owned())));
+        let refused =
+            |why: Reason| StatusInput { rejection: Some(Problem::new(why, "x")), ..StatusInput::default() };
+        assert_eq!(outcome(&refused(Reason::Invalid), &state(2, 2, 0)), Some(Err("Invalid: x".to_owned())));
+        assert_eq!(outcome(&refused(Reason::MassDeletion), &state(2, 2, 0)), Some(Ok(())), "it is enforced");
     }
 }

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use sluice_balance::leader::{BackendVotes, Ballot, Voter, disputed, unhealthy};
 use sluice_balance::rings::Rings;
-use sluice_index::{Class, Snapshot};
+use sluice_index::{Class, Monotonic, Snapshot};
 use sluice_plan::NodePlan;
 use sluice_policy::Balancer;
 use sluice_proto::exchange_of;
@@ -106,7 +106,12 @@ pub struct HealthVotes {
 
 impl HealthVotes {
     /// Counts the nodes' votes. `rings` are the committed ones.
-    pub fn count(snapshot: &Snapshot, rings: &AllRings, registry: &NodeRegistry, now: i64) -> HealthVotes {
+    pub fn count(
+        snapshot: &Snapshot,
+        rings: &AllRings,
+        registry: &NodeRegistry,
+        now: Monotonic,
+    ) -> HealthVotes {
         let mut reports = BTreeMap::new();
         let mut all_unhealthy = Unhealthy::new();
         for (uid, poll) in collect_votes(snapshot, registry, now) {
@@ -212,7 +217,7 @@ struct Poll<'a> {
 fn collect_votes<'a>(
     snapshot: &'a Snapshot,
     registry: &NodeRegistry,
-    now: i64,
+    now: Monotonic,
 ) -> BTreeMap<&'a String, Poll<'a>> {
     let mut polls = BTreeMap::new();
     for class in snapshot.classes.values() {
@@ -235,7 +240,13 @@ fn collect_votes<'a>(
 }
 
 /// Returns the role in which a node votes on a backend.
-fn voter_role(snapshot: &Snapshot, name: &String, node: &NodeState, backend: IpAddr, now: i64) -> Voter {
+fn voter_role(
+    snapshot: &Snapshot,
+    name: &String,
+    node: &NodeState,
+    backend: IpAddr,
+    now: Monotonic,
+) -> Voter {
     // The last vote of a node that has not reconnected yet is most likely still correct.
     let is_current = node.connected || (!node.greeted && !node.is_unreachable(now));
     if !is_current {
@@ -249,7 +260,7 @@ fn voter_role(snapshot: &Snapshot, name: &String, node: &NodeState, backend: IpA
 /// Returns the uids of the balancers for which a connected node is running its first check.
 ///
 /// A node that has just returned does not count if other nodes were already serving the balancer before its return.
-fn balancers_in_first_check(registry: &NodeRegistry, now: i64) -> BTreeSet<String> {
+fn balancers_in_first_check(registry: &NodeRegistry, now: Monotonic) -> BTreeSet<String> {
     let mut checking = BTreeSet::new();
     let mut served_since_by_uid = BTreeMap::new();
     for node in registry.nodes().values().filter(|node| node.connected) {

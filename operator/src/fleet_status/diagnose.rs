@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use sluice_crds::{Kind, reason};
+use sluice_crds::Kind;
 use sluice_index::rollout::NodeObservation;
 use sluice_index::{IndexEntry, ObjectKey, Policy};
+use sluice_problem::Reason;
 use sluice_status::diagnose;
 use sluice_status::{DiagnoseInput, NodeDiagnosis, NodeState, ReportedBy, StatusInput};
 use tokio::sync::oneshot;
 
-use crate::clock::{monotonic_ms, now};
+use crate::clock::monotonic_now;
 use crate::fleet_status::{FleetStatus, StatusSources};
 
 /// A request to the reconciler. The reply is `None` if the node or the object does not exist.
@@ -45,9 +46,11 @@ impl StatusSources<'_> {
 
         let why = match self.ahead.get(name) {
             Some(ahead) => NodeDiagnosis {
-                reason: reason::EPOCH_AHEAD.to_owned(),
+                programmed: false,
+                by: ReportedBy::Operator,
+                reason: Reason::EpochAhead,
                 message: ahead.message(),
-                ..NodeDiagnosis::default()
+                enforced: None,
             },
             None => self.why(entry, input, name),
         };
@@ -57,19 +60,12 @@ impl StatusSources<'_> {
     fn why(&self, entry: &IndexEntry, input: &StatusInput, name: &str) -> NodeDiagnosis {
         let labels = self.index.labels(name);
         let mismatch = labels.and_then(|labels| selector(entry)?.mismatch(labels));
-        let monotonic_now = monotonic_ms();
-        let all_observations = self.expected.rollouts.observations(self.registry, monotonic_now);
+        let now = monotonic_now();
+        let all_observations = self.expected.rollouts.observations(self.registry, now);
         let observations: &[NodeObservation] = all_observations.get(&entry.uid).map_or(&[], Vec::as_slice);
         let wave = entry.rollout.as_ref().and_then(|rolling| rolling.wave_of(&entry.uid, observations, name));
         let node = self.registry.nodes().get(name).map(AsRef::as_ref);
-        let diagnosis = diagnose(&DiagnoseInput { input, name, node, mismatch, wave, now: monotonic_now });
-
-        // Convert monotonic time to wall-clock time for display.
-        let to_wall_clock = |at: i64| now() - (monotonic_now - at);
-        NodeDiagnosis {
-            enforced: diagnosis.enforced.map(|(generation, at)| (generation, to_wall_clock(at))),
-            ..diagnosis
-        }
+        diagnose(&DiagnoseInput { input, name, node, mismatch, wave, now })
     }
 }
 

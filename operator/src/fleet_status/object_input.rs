@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use sluice_balance::leader::PodLosses;
 use sluice_compile::{balancer_hash, filter_hash};
-use sluice_crds::{Kind, RouteKind, reason};
+use sluice_crds::{Kind, RouteKind};
 use sluice_flood::mitigation::Mitigation;
 use sluice_index::{Index, IndexEntry, ObjectKey, Policy, Snapshot};
 use sluice_plan::Epoch;
 use sluice_policy::{Balancer, Filter, ListRef, Upstream};
+use sluice_problem::{Problem, Reason};
 use sluice_sets::Unresolved;
 use sluice_status::{
     Announcers, BalancerInfo, Detail, FeedInfo, FilterInfo, NodeRegistry, ProtectionInfo, SetInfo, SetSize,
@@ -143,7 +144,7 @@ impl<'a> InputBuilder<'a> {
                      sluice confirm-deletion` or list them in the fleet's deletionGuard.confirmed"
             );
             // This hides other reasons, such as a set's list that the source no longer reads.
-            input.rejection = Some((reason::MASS_DELETION.to_owned(), message));
+            input.rejection = Some(Problem::new(Reason::MassDeletion, message));
         }
         if self.index.desired().nodes.is_some() && !entry.generated {
             input.blocked_deletion = self.outdated_list(key).or_else(|| self.blocked_deletion(&entry.uid));
@@ -151,25 +152,28 @@ impl<'a> InputBuilder<'a> {
         Some((input, counters))
     }
 
-    /// Returns a reason and a message if the set keeps an earlier version of a list.
+    /// Returns the problem if the set keeps an earlier version of a list.
     ///
     /// The last valid contents of a list may still have addresses that a commit has removed.
-    fn outdated_list(&self, key: &ObjectKey) -> Option<(&'static str, String)> {
+    fn outdated_list(&self, key: &ObjectKey) -> Option<Problem> {
         let set = self.index.sets().get(&key.name)?;
         if key.kind != Kind::XdpAddressSet || !set.ignores_an_edit {
             return None;
         }
-        Some((reason::UNREAD_LIST, format!("it keeps the last valid version of {}", set.faults.first()?)))
+        Some(Problem::new(
+            Reason::UnreadList,
+            format!("it keeps the last valid version of {}", set.faults.first()?),
+        ))
     }
 
-    /// Returns a reason and a message if the filter uses a deleted set, or if nodes still enforce any deleted object.
-    fn blocked_deletion(&self, uid: &str) -> Option<(&'static str, String)> {
+    /// Returns the problem if the filter uses a deleted set, or if nodes still enforce any deleted object.
+    fn blocked_deletion(&self, uid: &str) -> Option<Problem> {
         if let Some((rule, set)) =
             self.filters.get(uid).and_then(|filter| self.index.deleted_sets(filter).pop())
         {
             let message =
                 format!("rule {rule} still uses the deleted set {set}: restore the set, or edit the rule");
-            return Some((reason::UNKNOWN_SET, message));
+            return Some(Problem::new(Reason::UnknownSet, message));
         }
         let first = self.blocked_deletions.first()?;
         let count = self.blocked_deletions.len();
@@ -177,7 +181,7 @@ impl<'a> InputBuilder<'a> {
             "nodes still enforce deleted objects ({count} in all, such as {first}): restore them, or run `kubectl sluice \
              confirm-deletion`"
         );
-        Some((reason::MASS_DELETION, message))
+        Some(Problem::new(Reason::MassDeletion, message))
     }
 
     /// Like [`InputBuilder::build`], for a mitigation.
@@ -336,7 +340,7 @@ impl<'a> InputBuilder<'a> {
             if let Some(unresolved) = &resolution.unresolved {
                 input
                     .rejection
-                    .get_or_insert((unresolved_reason(unresolved).to_owned(), unresolved.to_string()));
+                    .get_or_insert(Problem::new(unresolved_reason(unresolved), unresolved.to_string()));
             }
         }
 
@@ -358,12 +362,12 @@ impl<'a> InputBuilder<'a> {
     }
 }
 
-fn unresolved_reason(unresolved: &Unresolved) -> &'static str {
+fn unresolved_reason(unresolved: &Unresolved) -> Reason {
     match unresolved {
-        Unresolved::UnknownSet(..) | Unresolved::WithoutContents(_) => reason::UNKNOWN_SET,
-        Unresolved::Cycle(_) => reason::SET_CYCLE,
-        Unresolved::UnreadList { .. } => reason::UNREAD_LIST,
-        Unresolved::TooLarge { .. } | Unresolved::Selection(_) => reason::INVALID,
+        Unresolved::UnknownSet(..) | Unresolved::WithoutContents(_) => Reason::UnknownSet,
+        Unresolved::Cycle(_) => Reason::SetCycle,
+        Unresolved::UnreadList { .. } => Reason::UnreadList,
+        Unresolved::TooLarge { .. } | Unresolved::Selection(_) => Reason::Invalid,
     }
 }
 
@@ -381,15 +385,11 @@ fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
     })
 }
 
-/// Returns the reason and the message if the object's newest version is invalid, or was left out of the plans.
-fn rejection(
-    entry: &IndexEntry,
-    fleet_plan: &FleetPlan,
-    active_generation: Option<i64>,
-) -> Option<(String, String)> {
+/// Returns the problem if the object's newest version is invalid, or was left out of the plans.
+fn rejection(entry: &IndexEntry, fleet_plan: &FleetPlan, active_generation: Option<i64>) -> Option<Problem> {
     let unplanned = fleet_plan.rejections.get(&entry.uid).cloned();
     let invalid =
-        (!entry.errors.is_empty()).then(|| (reason::INVALID.to_owned(), errors_text(&entry.errors)));
+        (!entry.errors.is_empty()).then(|| Problem::new(Reason::Invalid, errors_text(&entry.errors)));
     if active_generation.is_some() {
         invalid.or(unplanned)
     } else {

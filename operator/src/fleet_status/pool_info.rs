@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use sluice_crds::{PoolUsage, reason};
-use sluice_index::{Index, Problem, Snapshot};
+use sluice_crds::PoolUsage;
+use sluice_index::{Index, Snapshot, SourceError};
 use sluice_policy::{AddressPool, AddressRange, BgpPeer, short_list};
+use sluice_problem::{Problem, Reason};
 use sluice_status::{NodeRegistry, NodeState, PoolInfo};
 
 /// The count of available addresses stops here, so that an IPv6 pool fits into 32 bits.
@@ -38,13 +39,13 @@ fn usage(pool: &AddressPool, is_of_family: fn(&IpAddr) -> bool, snapshot: &Snaps
     })
 }
 
-/// Returns the reason and the message of the pool's first problem.
-fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, String)> {
+/// Returns the problem of the pool's first problem.
+fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<Problem> {
     if let Some((index, name)) = snapshot.pool_overlaps.get(&pool.object.uid) {
         let message = format!(
             "spec.addresses[{index}]: overlaps the older XdpAddressPool {name}, which keeps these addresses: remove them from one"
         );
-        return Some((reason::CONFLICT, message));
+        return Some(Problem::new(Reason::Conflict, message));
     }
 
     for other in snapshot.pools.iter().filter(|other| other.object != pool.object && !other.is_retired) {
@@ -58,7 +59,7 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
             let message = format!(
                 "spec.addresses[{index}]: overlaps {kind} {name}, so both assign these addresses: remove them from one"
             );
-            return Some((reason::CONFLICT, message));
+            return Some(Problem::new(Reason::Conflict, message));
         }
     }
 
@@ -66,7 +67,7 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
     if let Some(name) = pool.peers.iter().flatten().find(|name| !exists(name)) {
         let message =
             format!("spec.bgp.peers: there is no valid XdpBgpPeer {name}: create it, or correct the name");
-        return Some((reason::NOT_ANNOUNCED, message));
+        return Some(Problem::new(Reason::NotAnnounced, message));
     }
 
     if let Some(name) = &pool.webhook
@@ -74,7 +75,7 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
     {
         let message =
             format!("spec.webhook: the fleet configuration has no webhook {name}: add it to addressWebhooks");
-        return Some((reason::NOT_ANNOUNCED, message));
+        return Some(Problem::new(Reason::NotAnnounced, message));
     }
 
     if pool.selected_namespaces.is_some() {
@@ -82,11 +83,11 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
     }
     let message = "spec.namespaceSelectors: the operator cannot read namespaces: apply this release's RBAC rules, or write \
                    spec.namespaces";
-    Some((reason::PENDING, message.to_owned()))
+    Some(Problem::new(Reason::Pending, message.to_owned()))
 }
 
-/// Returns a reason and a message if the pool's selector matches no node.
-fn without_nodes(pool: &AddressPool, index: &Index) -> Option<(&'static str, String)> {
+/// Returns the problem if the pool's selector matches no node.
+fn without_nodes(pool: &AddressPool, index: &Index) -> Option<Problem> {
     // The selector applies only to Services, so it has no effect in directory mode.
     let selector = pool.nodes.as_ref()?;
     let nodes = index.desired().nodes.as_ref()?;
@@ -94,7 +95,7 @@ fn without_nodes(pool: &AddressPool, index: &Index) -> Option<(&'static str, Str
         return None;
     }
     let message = "spec.nodeSelector: no node is selected, so the pool's Services do not answer: check it against the nodes' labels";
-    Some((reason::NO_NODES, message.to_owned()))
+    Some(Problem::new(Reason::NoNodes, message.to_owned()))
 }
 
 /// Describes the first range that is on no node's LAN and has no BGP peer. A pool that sets `layer2` has stated its intent.
@@ -119,10 +120,10 @@ fn unannounced(pool: &AddressPool, peers: &[Arc<BgpPeer>], registry: &NodeRegist
 }
 
 /// Names the addresses that their pool no longer grants and that are still in use.
-pub fn retired(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
+pub fn retired(snapshot: &Snapshot) -> impl Iterator<Item = SourceError> {
     snapshot.pools.iter().filter(|pool| pool.is_retired && !pool.ranges.is_empty()).map(|pool| {
         let addresses = short_list(pool.ranges.iter().map(|range| range.first), 1, ", ");
-        Problem {
+        SourceError {
             place: format!("the revocation of {addresses} by XdpAddressPool {}", pool.object.name),
             message: "waits while load balancers use them: delete those, or move their Services with the annotation sluice.dev/pool".to_owned(),
         }
@@ -131,6 +132,7 @@ pub fn retired(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
 
 #[cfg(test)]
 mod tests {
+    use sluice_index::Monotonic;
     use sluice_proto::v1::{Hello, NodeFacts};
 
     use super::*;
@@ -149,7 +151,7 @@ mod tests {
             for (number, subnet) in subnets.iter().enumerate() {
                 let subnets = subnet.split_terminator(',').map(str::to_owned).collect();
                 let facts = Some(NodeFacts { subnets, ..NodeFacts::default() });
-                registry.connected(&number.to_string(), &Hello { facts, ..Hello::default() }, 0);
+                registry.connected(&number.to_string(), &Hello { facts, ..Hello::default() }, Monotonic(0));
             }
             let pool = AddressPool { ranges: ranges.clone(), layer2, ..AddressPool::default() };
             assert_eq!(unannounced(&pool, &[], &registry).is_some(), is_warned, "{subnets:?} {layer2:?}");

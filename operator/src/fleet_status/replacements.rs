@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use sluice_crds::{Kind, reason};
+use sluice_crds::Kind;
 use sluice_index::{Index, ObjectKey, Policy};
 use sluice_lint::machine::{fits_pattern, selects};
 use sluice_policy::Balancer;
+use sluice_problem::Reason;
 use sluice_proto::v1::Nic;
 use sluice_status::{NodeCounts, NodeState, StatusInput};
 
@@ -21,7 +22,7 @@ impl FleetStatus {
 
     fn works(&self, index: &Index, key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> bool {
         let is_idle = counts.desired == 0 && input.rejection.is_none() && input.rollout().is_none();
-        let is_valid = input.rejection.as_ref().is_none_or(|(why, _)| why != reason::INVALID);
+        let is_valid = input.rejection.as_ref().is_none_or(|problem| problem.reason != Reason::Invalid);
         match key.kind {
             Kind::XdpFilter | Kind::XdpProtection => counts.programmed > 0 || is_idle,
             // No node can try a load balancer while its predecessor has the VIP.

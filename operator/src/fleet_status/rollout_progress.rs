@@ -5,7 +5,7 @@ mod unreachable;
 use std::collections::{BTreeMap, BTreeSet};
 
 use sluice_index::rollout::{NodeObservation, NodePhase, Phase};
-use sluice_index::{Assigned, IndexEntry, Newest, RolloutState};
+use sluice_index::{Assigned, IndexEntry, Monotonic, Newest, RolloutState};
 use sluice_status::{Expected, NodeCounts, NodeRegistry, RolloutInfo, observe, programmed_since};
 
 use crate::planner::{DegradedPlan, FleetPlan};
@@ -41,7 +41,7 @@ impl RolloutTargets {
     pub fn observations(
         &self,
         registry: &NodeRegistry,
-        now: i64,
+        now: Monotonic,
     ) -> BTreeMap<String, Vec<NodeObservation<'_>>> {
         let mut all_reports = BTreeMap::new();
         for (uid, targets) in &self.0 {
@@ -155,7 +155,7 @@ struct Suspicion<'a> {
     /// A retried version gets no third attempt, so the others are blamed before it.
     is_first_attempt: bool,
     /// The later version is blamed.
-    wave_started_at: i64,
+    wave_started_at: Monotonic,
     /// Breaks ties.
     uid: &'a str,
 }
@@ -187,7 +187,7 @@ pub fn info(
     observations: &[NodeObservation],
     awaits_other_rollout: bool,
     counts: &NodeCounts,
-    now: i64,
+    now: Monotonic,
 ) -> Option<RolloutInfo> {
     let rolling: &RolloutState = entry.rollout.as_ref()?;
     let mut summary = rolling.summary(&entry.uid, observations, awaits_other_rollout, now);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use sluice_balance::leader::{Evidence, PodLosses, Sightings};
 use sluice_balance::rings::LiveBackends;
-use sluice_index::Snapshot;
+use sluice_index::{Monotonic, Snapshot};
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Balancer, Tunnel};
 use sluice_proto::v1::{ProxyRules, ServiceState};
@@ -20,7 +20,7 @@ pub struct ServiceReports<'a> {
     rings: &'a AllRings,
     registry: &'a NodeRegistry,
     pod_losses: &'a PodLosses,
-    now: i64,
+    now: Monotonic,
     /// Some node has kube-proxy. Otherwise the cluster uses a replacement.
     expects_kube_proxy: bool,
     expects_cilium: bool,
@@ -34,7 +34,7 @@ impl<'a> ServiceReports<'a> {
         rings: &'a AllRings,
         registry: &'a NodeRegistry,
         pod_losses: &'a PodLosses,
-        now: i64,
+        now: Monotonic,
     ) -> ServiceReports<'a> {
         let connected = || voters(snapshot, registry);
         let expects_kube_proxy = connected().any(|node| node.has_kube_proxy == Some(true));
@@ -97,7 +97,7 @@ impl<'a> ServiceReports<'a> {
                     .is_some_and(|rings| rings.values().any(|ring| ring.backends().contains(&backend))),
                 is_silent: self.sightings.get(uid).is_some_and(|sightings| sightings.is_silent(backend)),
                 has_confirmed: Some(false),
-                has_lost_pods: self.pod_losses.is_recent(uid, backend, self.now),
+                has_lost_pods: self.pod_losses.is_recent(uid, backend, self.now.0),
                 ..Evidence::default()
             };
             if let Some((name, node)) = self.node(backend) {
@@ -278,7 +278,7 @@ fn has_tunnel(node: &NodeState, balancer: &Balancer, node_address: IpAddr) -> bo
 ///
 /// Returns `None` if the node is about to confirm the balancer. That holds for a connected node that has not rejected its plan, and
 /// for a node that has yet to connect to a new leader.
-fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool> {
+fn has_confirmed(node: &NodeState, balancer: &Balancer, now: Monotonic) -> Option<bool> {
     let generation = node.policies.get(&balancer.object.uid).map(|result| result.generation);
     if generation == Some(balancer.object.generation) {
         return Some(true);
@@ -316,7 +316,7 @@ mod tests {
     fn connected_nodes() -> NodeRegistry {
         let mut registry = NodeRegistry::default();
         for name in ["a", "b"] {
-            registry.connected(name, &Hello::default(), 0);
+            registry.connected(name, &Hello::default(), Monotonic(0));
         }
         registry
     }
@@ -340,7 +340,7 @@ mod tests {
                     .backends(&HealthVotes::default());
                 states.values().flat_map(|state| &state.closed).count()
             };
-            assert_eq!([1_000, 3_999, 4_000].map(closed), [expected, expected, 0], "{case}");
+            assert_eq!([1_000, 3_999, 4_000].map(Monotonic).map(closed), [expected, expected, 0], "{case}");
             if expected > 0 {
                 assert_eq!([1_000, 4_000].map(|now| losses.next_expiry(now)), [Some(4_000), None]);
             }
@@ -354,9 +354,14 @@ mod tests {
             let node = snapshot.balancers[0].backends[0].address;
             let facts = snapshot.service_facts.get_mut("/shop").unwrap();
             facts.terminating_nodes.extend(is_terminating.then_some(node));
-            let states =
-                ServiceReports::of(&snapshot, &AllRings::new(), &connected_nodes(), &PodLosses::default(), 0)
-                    .backends(&HealthVotes::default());
+            let states = ServiceReports::of(
+                &snapshot,
+                &AllRings::new(),
+                &connected_nodes(),
+                &PodLosses::default(),
+                Monotonic(0),
+            )
+            .backends(&HealthVotes::default());
             assert_eq!(states.values().any(|state| state.serving.contains(&node)), is_terminating);
         }
     }
@@ -371,7 +376,7 @@ mod tests {
             ..ServiceState::default()
         };
         let services = Some(ServiceStates { services: vec![state], ..ServiceStates::default() });
-        registry.report("b", &Report { services, ..Report::default() }, 0);
+        registry.report("b", &Report { services, ..Report::default() }, Monotonic(0));
         assert_eq!(sightings(&snapshot, &registry).len(), 1);
         snapshot.node_class.remove("b");
         assert!(sightings(&snapshot, &registry).is_empty());
@@ -387,9 +392,15 @@ mod tests {
             [("a", vec![absent], false, 0), ("b", vec![], true, 1)]
         {
             let services = Some(ServiceStates { services, has_kube_proxy, ..ServiceStates::default() });
-            registry.report(node, &Report { services, ..Report::default() }, 0);
-            let states = ServiceReports::of(&snapshot, &AllRings::new(), &registry, &PodLosses::default(), 0)
-                .backends(&HealthVotes::default());
+            registry.report(node, &Report { services, ..Report::default() }, Monotonic(0));
+            let states = ServiceReports::of(
+                &snapshot,
+                &AllRings::new(),
+                &registry,
+                &PodLosses::default(),
+                Monotonic(0),
+            )
+            .backends(&HealthVotes::default());
             assert_eq!(states.values().flat_map(|state| &state.closed).count(), expected);
         }
     }

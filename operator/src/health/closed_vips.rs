@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use sluice_crds::Kind;
 use sluice_index::ObjectKey;
-use sluice_lint::Reason;
 use sluice_lint::machine::VipRules;
 use sluice_policy::Balancer;
+use sluice_problem::Reason;
 use sluice_proto::v1::PolicyVerdict;
 
 use super::problem::{Health, State, Subject};
@@ -35,7 +35,7 @@ pub fn add<'a>(health: &mut Health, status: &'a FleetStatus, nodes: impl Iterato
         }
     }
     for (key, message) in warnings {
-        health.add(&Subject::Object(key), State::Warning, Reason::ShadowedByFilter.as_str(), &message);
+        health.add(&Subject::Object(key), State::Warning, Reason::ShadowedByFilter, &message);
     }
 }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_crds::{BackendHealth, Condition, condition_type, reason};
+use sluice_crds::{BackendHealth, Condition, condition_type};
 use sluice_index::ObjectKey;
-use sluice_lint::Reason;
+use sluice_problem::{Problem, Reason};
 use sluice_status::{BalancerInfo, Detail, NodeCounts, StatusInput, object_conditions};
 
 use super::problem::{Health, State, Subject};
@@ -25,12 +25,12 @@ pub fn add(
     if let Some(ready) = ready(input, counts) {
         let is_ready = health.record(&subject, &ready);
         if !is_ready && let Some((state, cause)) = cause(ready, input, counts) {
-            health.add(&subject, state, &cause.reason, &cause.message);
+            health.add(&subject, state, cause.reason, &cause.message);
         }
     }
     warnings(input, counts, |why, message| health.add(&subject, State::Warning, why, message));
     if let Some((state, message)) = input.balancer().and_then(|info| unhealthy_backends(info, down)) {
-        health.add(&subject, state, reason::CHECKS_FAILING, &message);
+        health.add(&subject, state, Reason::ChecksFailing, &message);
     }
 }
 
@@ -52,13 +52,14 @@ fn ready(input: &StatusInput, counts: &NodeCounts) -> Option<Condition> {
 }
 
 /// Explains a false Ready condition. Returns `None` for a rollout that holds as planned.
-fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Option<(State, Condition)> {
-    let state = match condition.reason.as_str() {
-        reason::MASS_DELETION => State::Secondary,
+fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Option<(State, Problem)> {
+    let problem = Problem::new(Reason::named(&condition.reason), condition.message);
+    let state = match problem.reason {
+        Reason::MassDeletion => State::Secondary,
         _ if input.rejection.is_some() => State::Invalid,
-        reason::SESSION_DOWN | reason::BLACKHOLED => State::Failed,
-        _ if counts.rejected > 0 => return Some(rejection(condition, counts)),
-        reason::UNREACHABLE if counts.unreachable > 0 && counts.unreachable < counts.desired => {
+        Reason::SessionDown | Reason::Blackholed => State::Failed,
+        _ if counts.rejected > 0 => return Some(rejection(problem, counts)),
+        Reason::Unreachable if counts.unreachable > 0 && counts.unreachable < counts.desired => {
             // A node that is down must not hide a fault on the other nodes.
             let others =
                 NodeCounts { desired: counts.desired - counts.unreachable, unreachable: 0, ..counts.clone() };
@@ -68,60 +69,60 @@ fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Opti
             }
         }
         // No node is left to serve the VIP.
-        reason::UNREACHABLE if input.balancer().is_some() => State::Failed,
-        reason::UNREACHABLE => State::Secondary,
-        reason::ROLLING_OUT if input.rollout().is_some_and(|rollout| rollout.summary.until.is_some()) => {
+        Reason::Unreachable if input.balancer().is_some() => State::Failed,
+        Reason::Unreachable => State::Secondary,
+        Reason::RollingOut if input.rollout().is_some_and(|rollout| rollout.summary.until.is_some()) => {
             return None;
         }
-        reason::PENDING | reason::ROLLING_OUT | reason::PAUSED | reason::HALTED | reason::ROLLED_BACK => {
+        Reason::Pending | Reason::RollingOut | Reason::Paused | Reason::Halted | Reason::RolledBack => {
             State::Pending
         }
         _ => State::Failed,
     };
-    Some((state, condition))
+    Some((state, problem))
 }
 
-/// Replaces the condition's reason with that of the first node that has rejected the object.
-fn rejection(condition: Condition, counts: &NodeCounts) -> (State, Condition) {
-    let mut reasons = counts.failing.iter().map(|(_, why, _)| why.as_str());
-    let is_unserved = |why: &str| why == reason::EPOCH_AHEAD || why == reason::AGENT_OUTDATED;
+/// Replaces the problem's reason with that of the first node that has rejected the object.
+fn rejection(problem: Problem, counts: &NodeCounts) -> (State, Problem) {
+    let mut reasons = counts.failing.iter().map(|failing| failing.problem.reason);
+    let is_unserved = |why: Reason| why == Reason::EpochAhead || why == Reason::AgentOutdated;
     let is_node_problem =
-        |why: &str| is_unserved(why) || why == reason::UNREACHABLE || why == reason::NO_AGENT;
-    match reasons.clone().find(|why| !is_node_problem(why)) {
-        Some(why) => (State::Rejected, Condition { reason: why.to_owned(), ..condition }),
-        None if reasons.any(is_unserved) => (State::Secondary, condition),
-        None => (State::Rejected, condition),
+        |why: Reason| is_unserved(why) || why == Reason::Unreachable || why == Reason::NoAgent;
+    match reasons.clone().find(|why| !is_node_problem(*why)) {
+        Some(reason) => (State::Rejected, Problem { reason, ..problem }),
+        None if reasons.any(is_unserved) => (State::Secondary, problem),
+        None => (State::Rejected, problem),
     }
 }
 
 /// Calls `warn` with the reason and the message of each warning.
-fn warnings(input: &StatusInput, counts: &NodeCounts, mut warn: impl FnMut(&str, &str)) {
+fn warnings(input: &StatusInput, counts: &NodeCounts, mut warn: impl FnMut(Reason, &str)) {
     for (reason, note) in counts.notes.iter() {
-        warn(reason, &note.to_string());
+        warn(*reason, &note.to_string());
     }
     for warning in input.warnings() {
         let rule = warning.rule.as_ref().map_or_default(|rule| format!("{rule} "));
-        warn(warning.reason.as_str(), &format!("{rule}{}", warning.message));
+        warn(warning.reason, &format!("{rule}{}", warning.message));
     }
     match &input.detail {
         Detail::Set(set) => {
             if input.rejection.is_none()
                 && let Some(error) = set.error()
             {
-                warn(reason::LAST_GOOD, &format!("using the last valid version of {error}"));
+                warn(Reason::LastGood, &format!("using the last valid version of {error}"));
             }
             for message in &set.warnings {
-                warn(Reason::ListPartlyRead.as_str(), message);
+                warn(Reason::ListPartlyRead, message);
             }
         }
         Detail::Protection(info) => {
             if let Some(warning) = info.warning() {
-                warn(&warning.reason, &warning.message);
+                warn(Reason::Paused, &warning.message);
             }
         }
         Detail::AddressPool(info) => {
             if let Some(message) = &info.unannounced {
-                warn(reason::NOT_ANNOUNCED, message);
+                warn(Reason::NotAnnounced, message);
             }
         }
         Detail::Balancer(_) | Detail::Filter(_) | Detail::Mitigation(_) | Detail::BgpPeer(_) => {}

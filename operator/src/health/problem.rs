@@ -3,38 +3,50 @@
 pub use sluice_crds::ProblemState as State;
 use sluice_crds::{Condition, abridged};
 use sluice_index::{ObjectKey, ServiceKey};
+use sluice_problem::Reason;
 use sluice_proto::v1::HealthProblem;
 
 #[derive(Debug, Default)]
 pub struct Health {
-    /// Whether each object, node and Service is Ready, with the condition's reason.
-    pub readiness: Vec<(Subject, bool, String)>,
-    pub problems: Vec<Problem>,
+    pub readiness: Vec<Readiness>,
+    pub problems: Vec<FleetProblem>,
+}
+
+/// The Ready condition of an object, a node or a Service.
+#[derive(Debug)]
+pub struct Readiness {
+    pub subject: Subject,
+    pub is_ready: bool,
+    pub reason: Reason,
 }
 
 impl Health {
     /// Records a Ready condition, and returns whether it is true.
     pub(super) fn record(&mut self, subject: &Subject, ready: &Condition) -> bool {
         let is_ready = ready.status == "True";
-        self.readiness.push((subject.clone(), is_ready, ready.reason.clone()));
+        self.readiness.push(Readiness {
+            subject: subject.clone(),
+            is_ready,
+            reason: Reason::named(&ready.reason),
+        });
         is_ready
     }
 
-    pub(super) fn add(&mut self, subject: &Subject, state: State, reason: &str, message: &str) {
-        self.problems.push(Problem {
+    pub(super) fn add(&mut self, subject: &Subject, state: State, reason: Reason, message: &str) {
+        self.problems.push(FleetProblem {
             subject: subject.clone(),
             state,
-            reason: reason.to_owned(),
+            reason,
             message: abridged(message).into_owned(),
         });
     }
 }
 
 #[derive(Clone, Debug)]
-pub struct Problem {
+pub struct FleetProblem {
     pub subject: Subject,
     pub state: State,
-    pub reason: String,
+    pub reason: Reason,
     pub message: String,
 }
 
@@ -64,9 +76,9 @@ impl Subject {
     }
 }
 
-impl From<Problem> for HealthProblem {
-    fn from(Problem { subject, state, reason, message }: Problem) -> HealthProblem {
+impl From<FleetProblem> for HealthProblem {
+    fn from(FleetProblem { subject, state, reason, message }: FleetProblem) -> HealthProblem {
         let [kind, namespace, name] = subject.parts().map(str::to_owned);
-        HealthProblem { kind, namespace, name, reason, message, state: state.to_string() }
+        HealthProblem { kind, namespace, name, reason: reason.to_string(), message, state: state.to_string() }
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use sluice_admit::Owner;
-use sluice_crds::reason;
 use sluice_index::{Desired, ServiceKey};
+use sluice_problem::Reason;
 
 use super::problem::{Health, State, Subject};
 use crate::fleet_status::FleetStatus;
@@ -18,20 +18,20 @@ pub fn add(health: &mut Health, source: &Desired) {
     for (key, service) in source.service_objects.iter().flatten() {
         let subject = Subject::Service(key.clone());
         for condition in service.status.iter().flat_map(|status| &status.conditions).flatten() {
-            let why = condition.reason.as_str();
+            let why = Reason::named(&condition.reason);
             let message = &condition.message;
             if condition.type_ == READY && !health.record(&subject, condition) {
                 let state = match why {
-                    reason::PENDING => State::Pending,
+                    Reason::Pending => State::Pending,
                     // The load balancer's problem has the nodes' reason.
-                    reason::REJECTED | reason::EPOCH_AHEAD => State::Secondary,
+                    Reason::Rejected | Reason::EpochAhead => State::Secondary,
                     _ => State::Failed,
                 };
                 health.add(&subject, state, why, message);
                 if state != State::Secondary {
                     unready.insert(key, why);
                 }
-            } else if condition.type_ == PROTECTED && condition.status != "True" && why != reason::PENDING {
+            } else if condition.type_ == PROTECTED && condition.status != "True" && why != Reason::Pending {
                 health.add(&subject, State::Warning, why, message);
             }
         }
@@ -40,7 +40,7 @@ pub fn add(health: &mut Health, source: &Desired) {
     for problem in &mut health.problems {
         let Subject::Object(key) = &problem.subject else { continue };
         let service = source.objects.get(key).and_then(|object| ServiceKey::named_by(object.balancer()?));
-        if service.is_some_and(|service| unready.get(&service) == Some(&problem.reason.as_str())) {
+        if service.is_some_and(|service| unready.get(&service) == Some(&problem.reason)) {
             problem.state = State::Secondary;
         }
     }
@@ -62,7 +62,7 @@ pub fn add_external_ips(health: &mut Health, status: &FleetStatus) {
             let message = format!(
                 "spec.externalIPs: {address} is in an address pool, but is not served: set the Service's type to LoadBalancer"
             );
-            health.add(&Subject::Service(key), State::Warning, reason::NOT_ANNOUNCED, &message);
+            health.add(&Subject::Service(key), State::Warning, Reason::NotAnnounced, &message);
         }
     }
 }

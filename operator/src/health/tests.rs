@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use sluice_index::{HostState, Index, Node};
+use sluice_problem::Problem;
 use sluice_proto::v1::{
     Hello, InterfaceState, Nic, NodeFacts, Note, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts,
 };
@@ -19,14 +20,15 @@ fn fleet(input: StatusInput, counts: NodeCounts) -> FleetStatus {
     status
 }
 
-fn summary(problems: &[Problem]) -> String {
+fn summary(problems: &[FleetProblem]) -> String {
     Vec::from_iter(problems.iter().map(|one| format!("{} {}", one.state, one.reason))).join(", ")
 }
 
 #[test]
 fn each_problem_has_the_state_and_reason_of_its_cause() {
     let counts = |programmed, rejected, unreachable, why: &str| {
-        let failing = vec![("a".to_owned(), why.to_owned(), String::new())];
+        let failing =
+            vec![sluice_status::NodeProblem { node: "a".to_owned(), problem: Problem::received(why, "") }];
         NodeCounts { desired: 2, programmed, rejected, unreachable, failing, ..NodeCounts::default() }
     };
     let balancer = |unserved| Detail::Balancer(BalancerInfo { unserved, ..BalancerInfo::default() });
@@ -45,7 +47,7 @@ fn each_problem_has_the_state_and_reason_of_its_cause() {
         (stale, counts(2, 0, 0, ""), "warning LastGood"),
     ] {
         let status = fleet(StatusInput { detail, ..StatusInput::default() }, counts);
-        assert_eq!(summary(&of_fleet(&status, 0).problems), expected);
+        assert_eq!(summary(&of_fleet(&status, Monotonic(0)).problems), expected);
     }
 }
 
@@ -57,16 +59,19 @@ fn a_warning_concerns_only_the_nodes_that_report_it() {
         let policies = vec![PolicyVerdict { stage, notes, ..PolicyVerdict::default() }];
         let plan =
             ResourceVerdict { key: "plan".into(), hash: vec![0; 32], stage, policies, ..Default::default() };
-        registry.connected(name, &Hello::default(), 0);
-        registry.verdicts(name, &Verdicts { resources: vec![plan], ..Verdicts::default() }, 0);
+        registry.connected(name, &Hello::default(), Monotonic(0));
+        registry.verdicts(name, &Verdicts { resources: vec![plan], ..Verdicts::default() }, Monotonic(0));
     }
     let nodes = Arc::new(["a", "b", "c"].map(|name| Expected { node: name.into(), ..Expected::default() }));
     let input = StatusInput { nodes, ..StatusInput::default() };
-    let mut status = fleet(input.clone(), count_nodes(&input, &registry, 0));
+    let mut status = fleet(input.clone(), count_nodes(&input, &registry, Monotonic(0)));
     status.nodes = registry.nodes().clone();
     let warning = "warning NoFlowEvidence";
-    assert_eq!(summary(&of_fleet(&status, 0).problems), warning);
-    assert_eq!(["a", "b", "c"].map(|name| summary(&of_node(&status, name, 0))), [warning, "", warning]);
+    assert_eq!(summary(&of_fleet(&status, Monotonic(0)).problems), warning);
+    assert_eq!(
+        ["a", "b", "c"].map(|name| summary(&of_node(&status, name, Monotonic(0)))),
+        [warning, "", warning]
+    );
 }
 
 #[test]
@@ -123,8 +128,8 @@ fn shop(default_action: &str) -> FleetStatus {
         nics: vec![Nic { name: "eth0".into(), mac: "02:00:00:00:00:01".into(), ..Nic::default() }],
         ..Default::default()
     });
-    registry.connected("a", &Hello { facts, ..Hello::default() }, 0);
-    registry.verdicts("a", &Verdicts { resources: vec![plan], ..Verdicts::default() }, 0);
+    registry.connected("a", &Hello { facts, ..Hello::default() }, Monotonic(0));
+    registry.verdicts("a", &Verdicts { resources: vec![plan], ..Verdicts::default() }, Monotonic(0));
     let (mut status, snapshot) = (FleetStatus::default(), index.snapshot());
     status.addresses = AddressFacts::of(&index, &snapshot).into();
     (status.nodes, status.balancers, status.pools) =
@@ -136,8 +141,8 @@ fn shop(default_action: &str) -> FleetStatus {
 fn a_load_balancer_that_a_filter_cuts_off_has_a_warning() {
     for (default_action, expected) in [("Drop", "warning ShadowedByFilter"), ("Pass", "")] {
         let status = shop(default_action);
-        assert_eq!(summary(&of_fleet(&status, 0).problems), expected);
-        assert_eq!(summary(&of_node(&status, "a", 0)), expected);
+        assert_eq!(summary(&of_fleet(&status, Monotonic(0)).problems), expected);
+        assert_eq!(summary(&of_node(&status, "a", Monotonic(0))), expected);
     }
 }
 
@@ -151,7 +156,7 @@ fn an_unserved_pool_address_in_external_ips_has_a_warning() {
         source.services =
             Some([(address.parse().unwrap(), "Service web/db (spec.externalIPs)".to_owned().into())].into());
         source.service_objects = Some(Default::default());
-        assert_eq!(summary(&of_fleet(&status, 0).problems), expected, "{address}");
+        assert_eq!(summary(&of_fleet(&status, Monotonic(0)).problems), expected, "{address}");
     }
 }
 
@@ -163,6 +168,6 @@ fn an_administrators_name_that_stops_resolving_has_a_warning() {
             "home.example".into(),
             HostState { addresses, resolved_at: Some(0), error, ..HostState::default() },
         );
-        assert_eq!(summary(&of_fleet(&status, 0).problems), expected);
+        assert_eq!(summary(&of_fleet(&status, Monotonic(0)).problems), expected);
     }
 }

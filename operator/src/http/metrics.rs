@@ -12,7 +12,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use sluice_crds::{Kind, reason};
+use sluice_crds::Kind;
 use sluice_raft::Report;
 use sluice_status::{NodeCounts, StatusInput};
 use sluice_telemetry::{MetricsFormat, label_value, process_registry};
@@ -156,9 +156,7 @@ fn encode_objects(
 /// Counts the objects that the source accepted and the operator rejected. Objects of a held mass deletion are excluded: they
 /// are still enforced, and their deletion already counts as a problem of the source.
 fn rejected(fleet_status: &FleetStatus) -> usize {
-    let is_rejected = |(input, _): &&(StatusInput, NodeCounts)| {
-        input.rejection.as_ref().is_some_and(|(why, _)| why != reason::MASS_DELETION)
-    };
+    let is_rejected = |(input, _): &&(StatusInput, NodeCounts)| input.own_rejection().is_some();
     fleet_status.objects.values().filter(is_rejected).count()
 }
 
@@ -243,9 +241,10 @@ fn bounded(sums: RuleSums) -> RuleSums {
 #[cfg(test)]
 mod tests {
     use sluice_crds::Kind;
-    use sluice_index::ObjectKey;
     use sluice_index::rollout::{Phase, RolloutSummary};
+    use sluice_index::{Monotonic, ObjectKey};
     use sluice_policy::Share;
+    use sluice_problem::{Problem, Reason};
     use sluice_status::{Detail, FilterInfo, RolloutInfo};
 
     use super::*;
@@ -261,19 +260,17 @@ mod tests {
 
     #[test]
     fn a_rejected_object_counts_as_a_source_problem() {
-        let refused = |why: &str| StatusInput {
-            rejection: Some((why.to_owned(), String::new())),
-            ..StatusInput::default()
-        };
-        assert!(says(refused(reason::UNKNOWN_SET), "sluice_source_problems 1"));
-        assert!(says(refused(reason::MASS_DELETION), "sluice_source_problems 0"), "it is enforced");
+        let refused =
+            |why: Reason| StatusInput { rejection: Some(Problem::new(why, "")), ..StatusInput::default() };
+        assert!(says(refused(Reason::UnknownSet), "sluice_source_problems 1"));
+        assert!(says(refused(Reason::MassDeletion), "sluice_source_problems 0"), "it is enforced");
         assert!(says(StatusInput::default(), "sluice_source_problems 0"));
     }
 
     #[test]
     fn the_holding_gauge_is_set_only_during_the_configured_hold() {
         let rolling = |until| {
-            let (phase, message) = (Phase::Holding { since: 0 }, String::new());
+            let (phase, message) = (Phase::Holding { since: Monotonic(0) }, String::new());
             let summary =
                 RolloutSummary { phase, wave: (1, 2), updated: (1, 10), message, until, is_blocked: false };
             let max_unreachable = Share::Percent(1);
@@ -290,7 +287,7 @@ mod tests {
             }
         };
         let series = r#"sluice_policy_holding{kind="XdpFilter",namespace="",policy="edge"}"#;
-        assert!(says(rolling(Some(600_000)), &format!("{series} 1")));
+        assert!(says(rolling(Some(Monotonic(600_000))), &format!("{series} 1")));
         assert!(says(rolling(None), &format!("{series} 0")), "this wait is not a configured hold");
     }
 

@@ -65,13 +65,13 @@ impl RelistBarrier {
 
 #[cfg(test)]
 mod tests {
-    use sluice_index::Problem;
+    use sluice_index::SourceError;
     use tokio::time::Instant;
 
     use super::*;
 
     fn read(listed: u64, problem: &str) -> Arc<Desired> {
-        let problems = vec![Problem { place: String::new(), message: problem.to_owned() }];
+        let problems = vec![SourceError { place: String::new(), message: problem.to_owned() }];
         Arc::new(Desired { synced: true, problems, listed, ..Desired::default() })
     }
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_compile::CompileError;
-use sluice_crds::reason;
 use sluice_index::{Capabilities, Class};
 use sluice_plan::{NodePlan, PolicyRef};
 use sluice_policy::{Action, Filter, Hook, ObjectRef};
+use sluice_problem::{Problem, Reason};
 use sluice_sets::Contents;
 
 /// Why a node's plan is not its class's.
@@ -33,34 +33,34 @@ pub enum Frozen {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingCapability {
     pub uid: String,
-    pub reason: &'static str,
+    pub reason: Reason,
     pub message: String,
 }
 
 impl DegradedPlan {
-    /// Returns the reason and the message if the newest version of a policy is withheld from the node.
-    pub fn of_policy(&self, uid: &str) -> Option<(String, String)> {
+    /// Returns the problem if the newest version of a policy is withheld from the node.
+    pub fn of_policy(&self, uid: &str) -> Option<Problem> {
         if let Frozen::Filters { balancers } = &self.frozen
             && balancers.contains(uid)
         {
             return None;
         }
         let own = self.missing.iter().find(|missing| missing.uid == uid);
-        own.map(MissingCapability::to_pair).or_else(|| self.of_all())
+        own.map(MissingCapability::problem).or_else(|| self.of_all())
     }
 
-    /// Returns the reason and the message that apply to every change of the frozen part.
-    pub fn of_all(&self) -> Option<(String, String)> {
+    /// Returns the problem that applies to every change of the frozen part.
+    pub fn of_all(&self) -> Option<Problem> {
         if self.frozen == Frozen::Nothing {
             return None;
         }
-        self.missing.first().map(MissingCapability::to_pair)
+        self.missing.first().map(MissingCapability::problem)
     }
 }
 
 impl MissingCapability {
-    pub fn to_pair(&self) -> (String, String) {
-        (self.reason.to_owned(), self.message.clone())
+    pub fn problem(&self) -> Problem {
+        Problem::new(self.reason, self.message.clone())
     }
 }
 
@@ -69,7 +69,7 @@ impl From<&CompileError> for MissingCapability {
     fn from(error: &CompileError) -> MissingCapability {
         MissingCapability {
             uid: error.object().uid.clone(),
-            reason: reason::INVALID,
+            reason: Reason::Invalid,
             message: error.to_string(),
         }
     }
@@ -112,15 +112,15 @@ fn without_contents(class: &Class, plan: &NodePlan, sets: &Sets) -> Option<Missi
          status, or recreate it if it was deleted",
         filter.object.name
     );
-    Some(MissingCapability { uid: filter.object.uid.clone(), reason: reason::UNKNOWN_SET, message })
+    Some(MissingCapability { uid: filter.object.uid.clone(), reason: Reason::UnknownSet, message })
 }
 
 fn needs_tcx(filter: &Filter) -> Option<MissingCapability> {
     let marks = || filter.rules.iter().any(|rule| matches!(rule.action, Action::Mark(_)));
     let (reason, feature, fix) = match filter.hook {
-        Hook::TcIngress => (reason::HOOK_REFUSED, "attach.hook TcIngress", "use hook Xdp"),
-        Hook::TcEgress => (reason::HOOK_REFUSED, "attach.hook TcEgress", "use hook Xdp"),
-        Hook::Xdp if marks() => (reason::MARKS_REFUSED, "action Mark", "remove the Mark rules"),
+        Hook::TcIngress => (Reason::HookRefused, "attach.hook TcIngress", "use hook Xdp"),
+        Hook::TcEgress => (Reason::HookRefused, "attach.hook TcEgress", "use hook Xdp"),
+        Hook::Xdp if marks() => (Reason::MarksRefused, "action Mark", "remove the Mark rules"),
         Hook::Xdp => return None,
     };
     let message = format!(
@@ -138,7 +138,7 @@ fn too_many_rules(plan: &NodePlan, limit: u64) -> Option<MissingCapability> {
     let PolicyRef { kind, namespace, name, uid, generation, .. } = part.policy.clone();
     let object = Box::new(ObjectRef { kind, namespace, name, uid: uid.clone(), generation });
     let error = CompileError::TooManyEntries { object, total, limit: limit as usize };
-    Some(MissingCapability { uid, reason: reason::TOO_MANY_RULES, message: error.to_string() })
+    Some(MissingCapability { uid, reason: Reason::TooManyRules, message: error.to_string() })
 }
 
 /// Names the first filter, in evaluation order, whose sets bring the node over the limit.
@@ -161,7 +161,7 @@ fn too_many_prefixes(class: &Class, plan: &NodePlan, sets: &Sets, limit: u64) ->
     );
     Some(MissingCapability {
         uid: first_over_limit.object.uid.clone(),
-        reason: reason::TOO_MANY_PREFIXES,
+        reason: Reason::TooManyPrefixes,
         message,
     })
 }

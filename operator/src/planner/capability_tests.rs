@@ -81,7 +81,7 @@ impl Operator {
     }
 
     /// Returns the reason and the message if the filter's newest version is withheld from the node.
-    pub(super) fn withheld(&self, node: &str, name: &str) -> Option<(String, String)> {
+    pub(super) fn withheld(&self, node: &str, name: &str) -> Option<Problem> {
         let key = ObjectKey::new(Kind::XdpFilter, "", name);
         self.planned.degraded.get(node)?.of_policy(&self.index.state().entries[&key].uid)
     }
@@ -151,8 +151,8 @@ fn a_node_omits_only_the_new_filter_that_it_cannot_load() {
     assert_eq!(operator.has("old"), names(&["edge 1"]));
     assert_eq!(operator.agreed.node_class["old"], operator.agreed.node_class["older"], "one plan for both");
     assert_eq!((operator.withheld("new", "out"), operator.withheld("old", "edge")), (None, None));
-    let (reason, message) = operator.withheld("old", "out").expect("refused");
-    assert_eq!(reason, "HookRefused");
+    let Problem { reason, message } = operator.withheld("old", "out").expect("refused");
+    assert_eq!(reason, Reason::HookRefused);
     assert!(message.starts_with("XdpFilter/out: attach.hook TcEgress needs tcx"), "{message}");
     // The other filter still gets updates.
     operator.save(&[filter("edge", "Xdp", 3), filter("out", "TcEgress", 1)]);
@@ -172,8 +172,8 @@ fn a_node_keeps_the_earlier_version_of_only_the_filter_that_it_cannot_load() {
         assert_eq!(operator.has("new"), Some(vec!["edge 2".to_owned(), format!("more {generation}")]));
         assert_eq!(operator.has("old"), Some(vec!["edge 1".to_owned(), format!("more {generation}")]));
     }
-    let (reason, message) = operator.withheld("old", "edge").expect("refused");
-    assert_eq!(reason, "MarksRefused");
+    let Problem { reason, message } = operator.withheld("old", "edge").expect("refused");
+    assert_eq!(reason, Reason::MarksRefused);
     assert!(message.contains("remove the Mark rules, or select other nodes"), "{message}");
     assert_eq!(operator.withheld("old", "more"), None);
     operator.greet("old", ALL);
@@ -223,7 +223,7 @@ fn a_node_that_cannot_load_its_own_filter_still_gets_backend_updates() {
     operator.save(&[filter("edge", "Xdp", 6), web]);
 
     assert_eq!(operator.has("small"), names(&["edge 1"]));
-    assert_eq!(operator.withheld("small", "edge").expect("refused").0, "TooManyRules");
+    assert_eq!(operator.withheld("small", "edge").expect("refused").reason, Reason::TooManyRules);
     let balancers = operator.plan_of("large").expect("a plan").balancers;
     assert_eq!(operator.plan_of("small").expect("a plan").balancers, balancers);
     assert_eq!(operator.planned.degraded["small"].of_policy(&balancers.parts[0].policy.uid), None);
@@ -237,8 +237,8 @@ fn too_many_rules_are_rejected_with_the_count_and_the_limit() {
     operator.save(&[filter("a", "Xdp", 5), filter("b", "Xdp", 5)]);
     assert_eq!(operator.has("large"), names(&["a 1", "b 1"]));
     assert_eq!(operator.has("small"), names(&["a 1"]));
-    let (reason, message) = operator.withheld("small", "b").expect("refused");
-    assert_eq!(reason, "TooManyRules");
+    let Problem { reason, message } = operator.withheld("small", "b").expect("refused");
+    assert_eq!(reason, Reason::TooManyRules);
     assert!(message.contains("to 10 rules and default actions, and the limit is 8"), "{message}");
     assert!(message.contains("remove at least 2 rules"), "{message}");
 }
@@ -261,8 +261,9 @@ fn a_set_that_outgrows_a_node_keeps_its_earlier_contents_there() {
         assert_eq!(contents(&operator, "small"), before);
         assert_ne!(contents(&operator, "large"), before);
     }
-    let (reason, message) = operator.planned.earlier_sets["small"].withheld("bad").expect("refused");
-    assert_eq!(reason, "TooManyPrefixes");
+    let Problem { reason, message } =
+        operator.planned.earlier_sets["small"].withheld("bad").expect("refused");
+    assert_eq!(reason, Reason::TooManyPrefixes);
     assert!(message.contains("to 22 prefixes") && message.contains("the limit is 20"), "{message}");
     operator.save(&[edge, set("bad", 7, 2)]);
     assert_eq!(contents(&operator, "small"), contents(&operator, "large"));
@@ -278,8 +279,8 @@ fn a_set_that_outgrows_every_node_is_reported_as_rejected() {
     assert_eq!(operator.has("small"), names(&["edge 1"]));
     let expected = ExpectedState::of(&operator.planned, BTreeMap::new()).set("bad");
     let [small] = &expected[..] else { panic!("of one node: {expected:?}") };
-    let (reason, _) = small.withheld.as_deref().expect("refused");
-    assert_eq!(reason, "TooManyPrefixes");
+    let Problem { reason, .. } = small.withheld.as_deref().expect("refused");
+    assert_eq!(reason.name(), "TooManyPrefixes");
     assert!(operator.agreed.sets.contains_key("bad"), "a restart has its contents");
 }
 
@@ -295,8 +296,8 @@ fn a_new_node_omits_only_the_filter_whose_set_has_no_contents() {
     operator.greet("new", ALL);
     operator.save(&[&filters[..], &[unread]].concat());
     assert_eq!(operator.has("new"), names(&["more 1"]));
-    let (reason, message) = operator.withheld("new", "edge").expect("refused");
-    assert_eq!(reason, "UnknownSet");
+    let Problem { reason, message } = operator.withheld("new", "edge").expect("refused");
+    assert_eq!(reason, Reason::UnknownSet);
     assert!(message.contains("the set \"bad\", which has not been loaded"), "{message}");
 }
 
@@ -327,8 +328,8 @@ fn only_the_filters_over_the_limit_are_rejected() {
         let has = operator.has(node).expect("a plan");
         assert_eq!((has.len(), has[63].as_str()), (64, "f-63 1"));
         assert_eq!(operator.withheld(node, "f-63"), None);
-        let (reason, message) = operator.withheld(node, "f-65").expect("refused");
-        assert_eq!(reason, "Invalid");
+        let Problem { reason, message } = operator.withheld(node, "f-65").expect("refused");
+        assert_eq!(reason, Reason::Invalid);
         assert!(message.starts_with("XdpFilter/f-65: brings the node to 65 filters"), "{message}");
     }
     assert_eq!(operator.planned.rejections.len(), 2);
@@ -351,8 +352,8 @@ fn a_new_filter_does_not_displace_an_active_one() {
     objects.insert(0, filter("a", "Xdp", 1));
     operator.save(&objects);
     assert_eq!(operator.has("new").expect("a plan")[63], "f-63 1");
-    let (reason, message) = operator.withheld("new", "a").expect("withheld");
-    assert_eq!((reason.as_str(), operator.withheld("new", "f-63")), ("Invalid", None));
+    let Problem { reason, message } = operator.withheld("new", "a").expect("withheld");
+    assert_eq!((reason.name(), operator.withheld("new", "f-63")), ("Invalid", None));
     assert!(message.starts_with("XdpFilter/a: does not fit") && message.contains("65 filters"), "{message}");
     objects[5] = filter("f-04", "Xdp", 2);
     operator.save(&objects);

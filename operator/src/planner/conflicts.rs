@@ -3,15 +3,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use sluice_crds::reason;
 use sluice_index::Class;
 use sluice_policy::{AttachMode, BgpPeer, Filter, Hook, Interfaces, ObjectRef};
+use sluice_problem::{Problem, Reason};
 
 use super::classes::Planner;
 use super::kept::is_kept;
-
-/// A reason and a message.
-type Conflict = Option<(&'static str, String)>;
 
 impl Planner<'_> {
     pub(super) fn without_conflicts<'c>(&mut self, key: &str, class: &'c Class) -> Cow<'c, Class> {
@@ -28,10 +25,10 @@ impl Planner<'_> {
             return Cow::Borrowed(class);
         }
         let mut class = class.clone();
-        for (uid, (reason, message)) in losers {
+        for (uid, problem) in losers {
             class.bgp_peers.retain(|peer| peer.object.uid != uid);
             class.filters.retain(|filter| filter.object.uid != uid);
-            self.fleet_plan.unfit.insert((key.to_owned(), uid), (reason.to_owned(), message));
+            self.fleet_plan.unfit.insert((key.to_owned(), uid), problem);
         }
         Cow::Owned(class)
     }
@@ -41,8 +38,8 @@ impl Planner<'_> {
         &self,
         objects: impl Iterator<Item = &'o Arc<T>>,
         object: fn(&T) -> &ObjectRef,
-        conflict: fn(&T, &T) -> Conflict,
-    ) -> Vec<(String, (&'static str, String))> {
+        conflict: fn(&T, &T) -> Option<Problem>,
+    ) -> Vec<(String, Problem)> {
         let mut objects: Vec<&T> = objects.map(AsRef::as_ref).collect();
         objects.sort_by_key(|candidate| {
             let ObjectRef { uid, name, .. } = object(candidate);
@@ -62,7 +59,7 @@ impl Planner<'_> {
     }
 }
 
-fn same_router(older: &BgpPeer, newer: &BgpPeer) -> Conflict {
+fn same_router(older: &BgpPeer, newer: &BgpPeer) -> Option<Problem> {
     if older.settings.address != newer.settings.address {
         return None;
     }
@@ -70,13 +67,13 @@ fn same_router(older: &BgpPeer, newer: &BgpPeer) -> Conflict {
         "spec.address: XdpBgpPeer {} has the same address on this node: delete one, or select other nodes",
         older.object.name
     );
-    Some((reason::SESSION_DOWN, message))
+    Some(Problem::new(Reason::SessionDown, message))
 }
 
 /// Returns the conflict if two filters force different attach modes on one interface.
 ///
 /// Only a node can tell whether a name and a pattern or the default route are one interface. Its agent reports those conflicts.
-fn other_mode(older: &Filter, newer: &Filter) -> Conflict {
+fn other_mode(older: &Filter, newer: &Filter) -> Option<Problem> {
     if older.attach == newer.attach {
         return None;
     }
@@ -86,7 +83,7 @@ fn other_mode(older: &Filter, newer: &Filter) -> Conflict {
         "interface {shared} is selected with attach.mode Native by {} and with Generic by {}: the older one stays, so change this one",
         native.object.name, generic.object.name
     );
-    Some(("AttachModeConflict", message))
+    Some(Problem::new(Reason::AttachModeConflict, message))
 }
 
 /// Describes an interface that both selectors name in the same way.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use sluice_index::{Capabilities, Desired, Node};
+use sluice_index::{Capabilities, Desired, Monotonic, Node};
 use sluice_plan::BalancerPart;
 use sluice_status::NodeRegistry;
 
@@ -85,7 +85,7 @@ fn a_new_leader_treats_a_draining_backend_as_healthy() {
         operator.save(&[web]);
     }
     let mut registry = NodeRegistry::default();
-    registry.await_reconnect("edge", None, 0);
+    registry.await_reconnect("edge", None, Monotonic(0));
     backend_health::restore(&mut registry, &operator.agreed);
     let votes: Vec<bool> = registry.nodes()["edge"].backends.values().map(|vote| vote.healthy).collect();
     assert_eq!(votes, [true, true]);

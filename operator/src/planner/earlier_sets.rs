@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sluice_address_set::Manifest;
-use sluice_crds::reason;
 use sluice_index::{Capabilities, Class};
 use sluice_plan::Hash;
+use sluice_problem::{Problem, Reason};
 use sluice_raft::{Bytes, ClassKey, Plan, earlier_set_key};
 
 use super::capabilities::weight;
@@ -23,10 +23,10 @@ pub struct EarlierSets {
 }
 
 impl EarlierSets {
-    /// Returns the reason and the message if the node does not get the newest contents of this set.
-    pub fn withheld(&self, set: &str) -> Option<(String, String)> {
+    /// Returns the problem if the node does not get the newest contents of this set.
+    pub fn withheld(&self, set: &str) -> Option<Problem> {
         let message = || format!("XdpAddressSet/{set}: {}", self.message);
-        self.contents.contains_key(set).then(|| (reason::TOO_MANY_PREFIXES.to_owned(), message()))
+        self.contents.contains_key(set).then(|| Problem::new(Reason::TooManyPrefixes, message()))
     }
 
     /// The planner weighs the newest contents, so the limit grows by the difference.

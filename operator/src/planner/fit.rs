@@ -5,18 +5,15 @@ mod changes;
 use std::collections::BTreeSet;
 
 use sluice_abi::MAX_SETS;
-use sluice_crds::reason;
 use sluice_index::{Capabilities, Class};
 use sluice_plan::NodePlan;
+use sluice_problem::Reason;
 use sluice_raft::ClassKey;
 
 use super::capabilities::{DegradedPlan, Frozen, MissingCapability, missing_capability};
 use super::classes::Planner;
 use super::kept::{LOST_GENERATION, is_kept};
 use changes::{Change, Generations, Selection};
-
-/// The reason that an agent reports for the same limit.
-const SET_PLACES_EXHAUSTED: &str = "SetPlacesExhausted";
 
 /// Why a node cannot load a class.
 #[derive(Clone)]
@@ -119,7 +116,7 @@ impl Planner<'_> {
                 (Change::Defences(_), _) | (Change::Filter(_) | Change::Balancer(_), Obstacle::Invalid(_))
             );
             if is_rejected {
-                self.fleet_plan.rejections.insert(described.uid.clone(), described.to_pair());
+                self.fleet_plan.rejections.insert(described.uid.clone(), described.problem());
             }
             missing.push(described);
         }
@@ -168,7 +165,7 @@ impl Planner<'_> {
     fn freeze_filters(&mut self, class: &Class, nodes: &[&String], obstacle: &Obstacle) {
         let missing = obstacle.missing();
         if let Obstacle::Invalid(_) = obstacle {
-            self.fleet_plan.rejections.insert(missing.uid.clone(), missing.to_pair());
+            self.fleet_plan.rejections.insert(missing.uid.clone(), missing.problem());
         }
         let without_filters = self.compile(&Class { filters: Vec::new(), ..class.clone() });
         self.freeze(nodes, missing, without_filters.ok().as_ref().map(|plan| &plan.balancers));
@@ -197,8 +194,8 @@ fn describe(change: Change, cause: &MissingCapability, class: &Class) -> Missing
 
 fn describe_defences(uid: String, cause: &MissingCapability, class: &Class) -> MissingCapability {
     let sets: BTreeSet<&String> = class.filters.iter().flat_map(|filter| filter.sets()).collect();
-    let lacks_places = cause.reason == reason::INVALID && sets.len() > MAX_SETS;
-    let reason = if lacks_places { SET_PLACES_EXHAUSTED } else { cause.reason };
+    let lacks_places = cause.reason == Reason::Invalid && sets.len() > MAX_SETS;
+    let reason = if lacks_places { Reason::SetPlacesExhausted } else { cause.reason };
     let message =
         format!("its standby defences are off, because the node has no room for them: {}", cause.message);
     MissingCapability { uid, reason, message }

@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 use sluice_balance::rings::{Rings, repair_all};
-use sluice_crds::reason;
 use sluice_index::Class;
 use sluice_policy::{Filter, ObjectRef};
+use sluice_problem::Reason;
 
 use super::capabilities::MissingCapability;
 use super::carried::CarriedBalancer;
@@ -70,7 +70,7 @@ impl<'a> Planner<'a> {
         // The compiler relies on validation, and a faulty node can bring values that have had none.
         if catch_unwind(AssertUnwindSafe(|| self.class(key, &kept.class))).is_err() {
             let message = "the objects that the node keeps from a lost store do not compile".to_owned();
-            let cause = MissingCapability { uid: String::new(), reason: reason::OBJECTS_KEPT, message };
+            let cause = MissingCapability { uid: String::new(), reason: Reason::ObjectsKept, message };
             let balancers = None;
             self.freeze(&Vec::from_iter(&kept.class.nodes), &cause, balancers);
         }
@@ -79,11 +79,11 @@ impl<'a> Planner<'a> {
         self.fleet_plan.rejections = rejections;
 
         let unfit = self.fleet_plan.unfit.extract_if(.., |(class, _), _| class == key);
-        let mut withheld = Vec::from_iter(unfit.map(|((_, uid), (_, message))| (uid, message)));
+        let mut withheld = Vec::from_iter(unfit.map(|((_, uid), problem)| (uid, problem.message)));
         let message = "the node keeps an object from a lost store in its place: see the node's status";
         withheld.extend(kept.displaced.iter().map(|uid| (uid.clone(), message.to_owned())));
         for (uid, message) in withheld {
-            let missing = MissingCapability { uid, reason: reason::OBJECTS_KEPT, message };
+            let missing = MissingCapability { uid, reason: Reason::ObjectsKept, message };
             for node in &kept.class.nodes {
                 self.withhold(node, missing.clone());
             }

@@ -81,5 +81,5 @@ fn an_edit_that_exceeds_a_limit_affects_only_its_own_balancer() {
         parts.iter().map(|part| (part.policy.name.as_str(), part.policy.generation)).collect();
     assert_eq!(versions, [("greedy", 1), ("shop", 1)]);
     let rejections: Vec<_> = operator.planned.rejections.values().collect();
-    assert_matches!(rejections[..], [(_, why)] if why.contains("web/greedy: brings the node to"));
+    assert_matches!(rejections[..], [problem] if problem.message.contains("web/greedy: brings the node to"));
 }

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use sluice_crds::{Kind, reason};
+use sluice_crds::Kind;
 use sluice_index::{Capabilities, Index, IndexEntry, Node, Platform, Policy};
 use sluice_policy::Filter;
+use sluice_problem::{Problem, Reason};
 
 use super::capability_tests::{ALL, Operator, filter, names, object, set};
 use crate::fleet_status::expected::ExpectedState;
@@ -50,7 +51,7 @@ fn a_mitigation_without_room_is_left_out_and_displaces_nothing() {
     assert!(operator.planned.rejections.is_empty() && operator.planned.degraded["edge"].missing.len() == 1);
     let expected = ExpectedState::of(&operator.planned, Default::default()).policy(&large.object.uid);
     assert!(
-        expected[0].withheld.as_ref().is_some_and(|why| why.1.contains("cannot be added")),
+        expected[0].withheld.as_ref().is_some_and(|why| why.message.contains("cannot be added")),
         "{expected:?}"
     );
 }
@@ -67,7 +68,7 @@ fn with_names(name: &str, count: u16) -> Value {
 /// Returns the messages that the status has for the nodes without the mitigation.
 fn reasons(operator: &Operator, mitigation: &Filter) -> Vec<String> {
     let expected = ExpectedState::of(&operator.planned, Default::default()).policy(&mitigation.object.uid);
-    expected.iter().filter_map(|node| Some(node.withheld.as_ref()?.1.clone())).collect()
+    expected.iter().filter_map(|node| Some(node.withheld.as_ref()?.message.clone())).collect()
 }
 
 const FEW_RULES: Capabilities = Capabilities { entries: 12, ..ALL };
@@ -114,10 +115,7 @@ fn a_protection_keeps_its_never_drop_set_and_reports_a_missing_one() {
     let mut operator = Operator::with(&[("edge", ALL)]);
     let guard = protection(json!({"sets": ["partners"]}));
     operator.save(std::slice::from_ref(&guard));
-    assert_eq!(
-        operator.planned.rejections.values().next().map(|why| why.0.as_str()),
-        Some(reason::UNKNOWN_SET)
-    );
+    assert_eq!(operator.planned.rejections.values().next().map(|why| why.reason), Some(Reason::UnknownSet));
     operator.save(&[guard.clone(), set("partners", 1, 0)]);
     operator.save(&[guard]);
     assert!(
@@ -137,8 +135,8 @@ fn a_protection_keeps_its_previous_generation_until_a_new_never_drop_set_has_con
         operator.save(&[edited.clone(), unread.clone()]);
         assert_eq!(operator.has("edge"), names(&["guard 1"]));
         assert_eq!(operator.plan_of("edge").unwrap().standby.len(), 1, "the defences stay on");
-        let (why, _) = operator.planned.rejections.values().next().unwrap();
-        assert_eq!(why, reason::UNKNOWN_SET);
+        let Problem { reason: why, .. } = operator.planned.rejections.values().next().unwrap();
+        assert_eq!(*why, Reason::UnknownSet);
         let stored = crate::stored::index::decode(&operator.index.state().encode()).unwrap();
         operator.index = Index::restore(stored);
     }

@@ -41,13 +41,16 @@ impl Planner<'_> {
     fn report_rejected_edit(
         &mut self,
         node: &str,
-        RejectedEdit { rejected, running, reason, message }: &RejectedEdit,
+        RejectedEdit { rejected, running, problem }: &RejectedEdit,
     ) {
         let uid = rejected.uid.clone();
         if let Running::Filter(filter) = running {
             self.fleet_plan.kept_filters.insert((uid.clone(), filter.object.generation), filter.clone());
         }
-        self.withhold(node, MissingCapability { uid, reason, message: message.clone() });
+        self.withhold(
+            node,
+            MissingCapability { uid, reason: problem.reason, message: problem.message.clone() },
+        );
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
-use sluice_index::{CNI_CONFLICT, Class, uses_xdp};
+use sluice_index::{Class, uses_xdp};
 use sluice_policy::{Interfaces, ObjectRef};
+use sluice_problem::{Problem, Reason};
 
 use super::classes::Planner;
 
@@ -24,7 +25,7 @@ impl Planner<'_> {
             };
             self.fleet_plan.unfit.insert(
                 (key.to_owned(), object.uid.clone()),
-                (CNI_CONFLICT.to_owned(), format!("it is off the node: {}", conflict.message())),
+                Problem::new(Reason::CniConflict, format!("it is off the node: {}", conflict.message())),
             );
             false
         };
@@ -53,8 +54,8 @@ mod tests {
         operator.plan_snapshot(snapshot);
         assert_eq!(operator.has("a").unwrap(), ["stack 1"]);
         assert_eq!(
-            operator.planned.unfit.values().map(|(reason, _)| reason).collect::<Vec<_>>(),
-            [CNI_CONFLICT]
+            operator.planned.unfit.values().map(|problem| problem.reason).collect::<Vec<_>>(),
+            [Reason::CniConflict]
         );
     }
 }

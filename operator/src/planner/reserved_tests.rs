@@ -57,7 +57,7 @@ fn a_set_too_many_is_rejected_and_displaces_nothing() {
     operator.save(&objects);
     assert!(operator.plan_of("edge") == before);
     let rejections = Vec::from_iter(operator.planned.rejections.values());
-    assert_matches!(rejections[..], [(_, why)] if why.contains("list-32: brings the node to 33"));
+    assert_matches!(rejections[..], [problem] if problem.message.contains("list-32: brings the node to 33"));
 }
 
 #[test]

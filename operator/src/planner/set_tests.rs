@@ -68,7 +68,7 @@ fn in_plan(fleet_plan: &FleetPlan, name: &str) -> (Vec<String>, Vec<String>) {
 }
 
 fn refused(fleet_plan: &FleetPlan) -> Vec<String> {
-    fleet_plan.rejections.values().map(|(reason, message)| format!("{reason}: {message}")).collect()
+    fleet_plan.rejections.values().map(ToString::to_string).collect()
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn in_plan(fleet_plan: &FleetPlan) -> Vec<String> {
 }
 
 fn reasons(fleet_plan: &FleetPlan) -> Vec<&str> {
-    fleet_plan.rejections.values().map(|(reason, _)| reason.as_str()).collect()
+    fleet_plan.rejections.values().map(|problem| problem.reason.name()).collect()
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_service_keeps_its_address() {
     assert!(index.update(Arc::new(desired)));
     let planned = planned(&index);
     assert_eq!((in_plan(&planned), reasons(&planned)), (vec!["b".to_owned()], vec!["AddressInUse"]));
-    let (_, why) = planned.rejections.values().next().expect("one");
+    let Problem { message: why, .. } = planned.rejections.values().next().expect("one");
     assert!(why.contains("203.0.113.7: belongs to Service web/shop"), "{why}");
     assert_eq!(index.state().services.len(), 1, "addresses outside the pools are not stored");
 }
@@ -125,7 +125,7 @@ fn a_pods_address_cannot_be_claimed_until_it_is_released() {
     let (changed, planned) = said(&[("203.0.113.7", "Pod web/shop-0")]);
     assert!(changed);
     assert_eq!((in_plan(&planned), reasons(&planned)), (vec!["b".to_owned()], vec!["AddressInUse"]));
-    let (_, why) = planned.rejections.values().next().expect("one");
+    let Problem { message: why, .. } = planned.rejections.values().next().expect("one");
     assert!(why.contains("203.0.113.7: belongs to Pod web/shop-0"), "{why}");
     assert!(!said(&[("203.0.113.7", "Pod web/shop-0")]).0, "unchanged pods cause no new plan");
     assert_eq!(in_plan(&said(&[]).1), ["a", "b"]);
@@ -149,7 +149,7 @@ fn a_node_and_a_control_endpoint_keep_their_addresses() {
     let planned = planned(&index);
     assert!(in_plan(&planned).is_empty());
     assert_eq!(reasons(&planned), ["AddressInUse", "AddressInUse"]);
-    let said: String = planned.rejections.values().map(|(_, message)| message.as_str()).collect();
+    let said: String = planned.rejections.values().map(|problem| problem.message.as_str()).collect();
     assert!(said.contains("node edge-1") && said.contains("control endpoint"), "{said}");
 }
 
@@ -161,8 +161,8 @@ fn the_older_of_two_conflicting_claims_wins() {
     save(&mut index, &[old, new.clone()]);
     let planned = planned(&index);
     assert_eq!(in_plan(&planned), ["z-old"]);
-    let (reason, message) = planned.rejections.values().next().expect("a refusal");
-    assert_eq!(reason, "Conflict");
+    let Problem { reason, message } = planned.rejections.values().next().expect("a refusal");
+    assert_eq!(*reason, Reason::Conflict);
     assert!(message.contains("XdpLoadBalancer/web/z-old"), "{message}");
     // When the older balancer is deleted, the newer one gets the address.
     save(&mut index, &[new]);

@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::counters::ProtectionCounters;
 use super::intake::Intake;
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 
 const TICK: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,7 +56,7 @@ pub async fn run(
     let mut intake = Intake::new(counters.clone());
     let mut flows = flows.subscribe();
     let mut analyses = JoinSet::new();
-    let mut sources = SourceWatch::new(monotonic_ms());
+    let mut sources = SourceWatch::new(monotonic_now().0);
 
     let mut tick = interval(TICK);
     let mut report = interval(REPORT_INTERVAL);
@@ -69,7 +69,7 @@ pub async fn run(
         // A busy reconciler may miss an event. The next analysis or report replaces it.
         tokio::select! {
             changed = watched.changed() => match changed {
-                Ok(()) => monitor.configure(&watched.borrow_and_update(), monotonic_ms()),
+                Ok(()) => monitor.configure(&watched.borrow_and_update(), monotonic_now().0),
                 Err(_) => return,
             },
             Some(analysed) = analyses.join_next() => match analysed {
@@ -80,14 +80,14 @@ pub async fn run(
                 Err(error) => tracing::error!(%error, "the analysis of a flood failed"),
             },
             _ = tick.tick(), if is_watching => {
-                let now = monotonic_ms();
+                let now = monotonic_now().0;
                 intake.expire(now);
                 analyse_suspects(&mut monitor, &mut analyses, now);
             }
             _ = report.tick(), if is_watching => {
-                let tallies = monitor.take_tallies(monotonic_ms());
+                let tallies = monitor.take_tallies(monotonic_now().0);
                 _ = events.try_send(MonitorEvent::Report { report: monitor.report(), tallies });
-                let current = sources.take(monitor.protections().map(|protection| &protection.settings), monotonic_ms());
+                let current = sources.take(monitor.protections().map(|protection| &protection.settings), monotonic_now().0);
                 if !current.is_empty() {
                     _ = events.try_send(MonitorEvent::Sources(current));
                 }
@@ -97,7 +97,7 @@ pub async fn run(
             }
             received = flows.recv() => match received {
                 Ok(batch) => {
-                    let now = monotonic_ms();
+                    let now = monotonic_now().0;
                     intake.read(&batch, now, |sender, samples| observe(&mut monitor, &mut sources, sender, samples, now));
                     pass_on_armed(&batch, &monitor, &events);
                     for report in batch.batch.loads.iter().filter_map(|text| standby::LoadReport::decode(text)) {

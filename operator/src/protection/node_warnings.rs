@@ -1,14 +1,19 @@
 //! Uses the nodes' warnings about a protection to explain why a flood is not dropped.
 
-use sluice_crds::reason;
 use sluice_flood::detect::{Finding, Witness};
+use sluice_problem::Reason;
 use sluice_proto::v1::Note;
 
 use crate::fleet_status::FleetStatus;
 
 /// The warnings with which a node arms no defence against some floods, the most far-reaching first.
-const OBSTACLES: [&str; 5] =
-    [reason::PAUSED, "NoFlowEvidence", "SourcesTranslated", "ChallengeUnanswered", "DnsTcpUnreachable"];
+const OBSTACLES: [Reason; 5] = [
+    Reason::Paused,
+    Reason::NoFlowEvidence,
+    Reason::SourcesTranslated,
+    Reason::ChallengeUnanswered,
+    Reason::DnsTcpUnreachable,
+];
 /// An agent's text is cut to this length, so that the message fits an Event.
 const MAX_DETAIL_BYTES: usize = 400;
 
@@ -25,7 +30,7 @@ pub fn add_cause(finding: &mut Finding, protection_uid: &str, status: &FleetStat
 
     for obstacle in OBSTACLES {
         for (node, notes) in warnings(protection_uid, status).filter(|(node, _)| is_flooded(node)) {
-            if let Some(note) = notes.iter().find(|note| note.reason == obstacle) {
+            if let Some(note) = notes.iter().find(|note| Reason::named(&note.reason) == obstacle) {
                 let detail = &note.detail[..note.detail.floor_char_boundary(MAX_DETAIL_BYTES)];
                 message.push_str(&format!(". Node {node} reports {obstacle}: {detail}"));
                 return;
@@ -36,8 +41,9 @@ pub fn add_cause(finding: &mut Finding, protection_uid: &str, status: &FleetStat
 
 /// Yields each node that runs the protection, and whether a user has paused it.
 pub fn pauses<'a>(protection_uid: &str, status: &'a FleetStatus) -> impl Iterator<Item = (&'a str, bool)> {
-    warnings(protection_uid, status)
-        .map(|(node, notes)| (node.as_str(), notes.iter().any(|note| note.reason == reason::PAUSED)))
+    warnings(protection_uid, status).map(|(node, notes)| {
+        (node.as_str(), notes.iter().any(|note| Reason::named(&note.reason) == Reason::Paused))
+    })
 }
 
 /// Yields each node that runs the protection, with its warnings.
@@ -53,6 +59,7 @@ fn warnings<'a>(
 
 #[cfg(test)]
 mod tests {
+    use sluice_index::Monotonic;
     use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts};
     use sluice_status::NodeRegistry;
 
@@ -71,8 +78,8 @@ mod tests {
                 policies,
                 ..Default::default()
             };
-            registry.connected(name, &Hello::default(), 0);
-            registry.verdicts(name, &Verdicts { resources: vec![plan], ..Verdicts::default() }, 0);
+            registry.connected(name, &Hello::default(), Monotonic(0));
+            registry.verdicts(name, &Verdicts { resources: vec![plan], ..Verdicts::default() }, Monotonic(0));
         }
         let mut status = FleetStatus::default();
         status.nodes = registry.nodes().clone();

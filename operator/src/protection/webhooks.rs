@@ -53,7 +53,9 @@ impl News {
             Some(_) => "ended",
             // Receivers that page someone on `started` must not do that for a crowd.
             None if record.is_in_doubt() => "surge",
-            None if is_first_revision && record.load_failure.is_none() && !record.is_overridden => "started",
+            None if is_first_revision && record.kind.load_failure().is_none() && !record.is_overridden => {
+                "started"
+            }
             None => "changed",
         }
     }

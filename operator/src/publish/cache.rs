@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 use sluice_crds::{Condition, Kind};
-use sluice_index::ObjectKey;
+use sluice_index::{Monotonic, ObjectKey};
 use sluice_status::node_status;
 use sluice_status::writer::ExistingStatus;
 use sluice_status::{NodeCounts, NodeState, StatusDiff, StatusInput, object_status};
@@ -100,7 +100,7 @@ impl StatusCache {
         name: &str,
         node: &NodeState,
         now: jiff::Timestamp,
-        monotonic: i64,
+        monotonic: Monotonic,
     ) -> StatusUpdate {
         let key = ObjectKey::new(Kind::XdpNode, "", name);
         let status = node_status(node, self.previous(&key, ""), now, monotonic);

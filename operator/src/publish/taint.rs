@@ -172,7 +172,7 @@ fn slim(node: &mut Node) {
 mod tests {
     use k8s_openapi::api::core::v1::{NodeSpec, NodeSystemInfo};
     use sluice_crds::Kind;
-    use sluice_index::ObjectKey;
+    use sluice_index::{Monotonic, ObjectKey};
     use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, Verdicts};
     use sluice_status::{BalancerInfo, Detail, FilterInfo, NodeCounts, NodeRegistry};
 
@@ -226,8 +226,8 @@ mod tests {
             };
             let (mut registry, mut new) = (NodeRegistry::default(), node(KEY, ""));
             (new.metadata.name, new.metadata.resource_version) = (Some("a".into()), Some("1".into()));
-            registry.connected("a", &Hello::default(), 0);
-            registry.verdicts("a", &Verdicts { resources: vec![plan], ..Default::default() }, 0);
+            registry.connected("a", &Hello::default(), Monotonic(0));
+            registry.verdicts("a", &Verdicts { resources: vec![plan], ..Default::default() }, Monotonic(0));
             let input = StatusInput { uid: "u".into(), detail: detail.clone(), ..StatusInput::default() };
             let mut fleet_status = FleetStatus::default();
             fleet_status.objects.insert(ObjectKey::new(kind, "", "edge"), (input, NodeCounts::default()));

@@ -12,7 +12,7 @@ use sluice_proto::v1::{Hello, NodeFacts, Report, Verdicts};
 
 use super::Reconciler;
 use super::agent_sessions::SessionId;
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 
 /// Each method returns true if the plans may have to change.
 impl Reconciler {
@@ -20,12 +20,12 @@ impl Reconciler {
         match event {
             RelayedEvent::Agent { replica, event } => self.on_stream_event(replica, event),
             RelayedEvent::RelayEnded(replica) => {
-                self.agents.disconnect_relay(replica, monotonic_ms());
+                self.agents.disconnect_relay(replica, monotonic_now());
                 self.forget_deleted_nodes()
             }
             RelayedEvent::Revoked(name) => {
                 let node = self.agents.registry().nodes().get(&name);
-                let is_live = node.is_some_and(|node| !node.is_unreachable(monotonic_ms()));
+                let is_live = node.is_some_and(|node| !node.is_unreachable(monotonic_now()));
                 // A live node keeps running its plan, so backends must keep accepting its tunnel packets.
                 if is_live { false } else { self.forget_node(&name) }
             }
@@ -64,7 +64,7 @@ impl Reconciler {
     }
 
     fn on_disconnected(&mut self, name: &str, session: SessionId) -> bool {
-        self.agents.disconnect(name, session, monotonic_ms());
+        self.agents.disconnect(name, session, monotonic_now());
         if self.agents.is_gone(name) { self.forget_node(name) } else { false }
     }
 
@@ -73,7 +73,7 @@ impl Reconciler {
         if self.agents.is_late(name, hello) || !self.agents.is_in_cluster(name) {
             return false;
         }
-        let is_news = self.takeover.note_ahead(name, epoch, hello, &mut self.agents, monotonic_ms());
+        let is_news = self.takeover.note_ahead(name, epoch, hello, &mut self.agents, monotonic_now());
         let has_node_changed = self.index.set_node(name, node(hello));
         has_node_changed || is_news
     }
@@ -87,7 +87,7 @@ impl Reconciler {
     }
 
     fn on_verdicts(&mut self, name: &str, verdicts: &Verdicts) -> bool {
-        self.agents.record_verdicts(name, verdicts, monotonic_ms());
+        self.agents.record_verdicts(name, verdicts, monotonic_now());
         // Until the first plan, the snapshot lacks the nodes' labels.
         if self.plans.has_planned() {
             self.agents.forget_removed_checks(name, self.plans.current());
@@ -96,7 +96,7 @@ impl Reconciler {
     }
 
     fn on_report(&mut self, name: &str, report: &Report) -> bool {
-        let now = monotonic_ms();
+        let now = monotonic_now();
         let have_facts_changed = match &report.facts {
             Some(facts) => self.take_facts(name, facts),
             None => false,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_index::rollout::NodeObservation;
-use sluice_index::{Desired, Index, IndexState};
+use sluice_index::{Desired, Index, IndexState, Monotonic};
 use sluice_proto::v1::{Hello, PlanSummary, Report, Verdicts};
 use sluice_raft::{Bytes, State};
 use sluice_status::{JOINING_MS, NodeRegistry};
@@ -13,7 +13,7 @@ use sluice_status::{JOINING_MS, NodeRegistry};
 use super::agent_sessions::{AgentSessions, SessionId};
 use super::known_nodes::KnownNodes;
 use super::turns::TurnQueue;
-use crate::clock::{self, monotonic_ms};
+use crate::clock::{self, monotonic_now};
 use crate::fleet_status::backend_health;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::planner::FleetPlan;
@@ -41,7 +41,7 @@ pub fn restore_registry(
 ) -> NodeRegistry {
     let mut registry = NodeRegistry::default();
     for name in stored.nodes.keys() {
-        registry.await_reconnect(name, leaderless_for, monotonic_ms());
+        registry.await_reconnect(name, leaderless_for, monotonic_now());
     }
     backend_health::restore(&mut registry, committed);
     registry
@@ -59,7 +59,7 @@ impl Agents {
             registry,
             sessions: AgentSessions::default(),
             turns: TurnQueue::new(Arc::unwrap_or_clone(committed.blob().unwrap_or_default())),
-            known_nodes: KnownNodes::new(!index.state().nodes.is_empty(), monotonic_ms()),
+            known_nodes: KnownNodes::new(!index.state().nodes.is_empty(), monotonic_now()),
             cluster_nodes: None,
             leaderless_for,
             credited_lapses: Duration::ZERO,
@@ -88,7 +88,7 @@ impl Agents {
     }
 
     pub fn await_reconnect(&mut self, name: &str) {
-        self.registry.await_reconnect(name, self.leaderless_for, monotonic_ms());
+        self.registry.await_reconnect(name, self.leaderless_for, monotonic_now());
     }
 
     /// Records that the existing statuses were listed, and whether they include any node.
@@ -100,7 +100,7 @@ impl Agents {
         self.known_nodes.is_listed()
     }
 
-    pub fn are_all_known(&self, now: i64) -> bool {
+    pub fn are_all_known(&self, now: Monotonic) -> bool {
         self.known_nodes.all_known(now)
     }
 
@@ -125,7 +125,7 @@ impl Agents {
     }
 
     /// Gives the nodes back the time in which the leader had no valid lease. `lapses` is the total since the election.
-    pub fn extend_deadlines(&mut self, lapses: Duration, now: i64) {
+    pub fn extend_deadlines(&mut self, lapses: Duration, now: Monotonic) {
         if lapses > self.credited_lapses {
             self.registry.extend_deadlines((lapses - self.credited_lapses).as_millis() as i64, now);
             self.credited_lapses = lapses;
@@ -133,7 +133,7 @@ impl Agents {
     }
 
     /// Returns the monotonic time at which the leader next stops waiting for a node.
-    pub fn next_deadline(&self, now: i64) -> Option<i64> {
+    pub fn next_deadline(&self, now: Monotonic) -> Option<Monotonic> {
         let for_unknown_nodes = Some(self.known_nodes.deadline()).filter(|deadline| *deadline > now);
         self.registry.next_deadline(now).into_iter().chain(for_unknown_nodes).min()
     }
@@ -150,7 +150,7 @@ impl Agents {
         own_cluster_id: &str,
         index: &Index,
     ) -> bool {
-        let now = monotonic_ms();
+        let now = monotonic_now();
         if !self.sessions.opened(name, session, hello) {
             return false;
         }
@@ -162,7 +162,7 @@ impl Agents {
         true
     }
 
-    pub fn disconnect(&mut self, name: &str, session: SessionId, now: i64) {
+    pub fn disconnect(&mut self, name: &str, session: SessionId, now: Monotonic) {
         // A restarted agent may be back before its old stream is seen to end.
         if self.sessions.closed(name, session) {
             self.registry.disconnected(name, now);
@@ -170,7 +170,7 @@ impl Agents {
     }
 
     /// Disconnects the agents whose events that replica has relayed.
-    pub fn disconnect_relay(&mut self, replica: u64, now: i64) {
+    pub fn disconnect_relay(&mut self, replica: u64, now: Monotonic) {
         for name in self.sessions.relay_ended(replica) {
             self.registry.disconnected(&name, now);
         }
@@ -216,12 +216,12 @@ impl Agents {
 
 /// The agents' reports.
 impl Agents {
-    pub fn record_verdicts(&mut self, name: &str, verdicts: &Verdicts, now: i64) {
+    pub fn record_verdicts(&mut self, name: &str, verdicts: &Verdicts, now: Monotonic) {
         self.registry.verdicts(name, verdicts, now);
     }
 
     /// Returns true if the node's results for the backends have changed.
-    pub fn record_report(&mut self, name: &str, report: &Report, now: i64) -> bool {
+    pub fn record_report(&mut self, name: &str, report: &Report, now: Monotonic) -> bool {
         self.registry.report(name, report, now)
     }
 
@@ -236,7 +236,7 @@ impl Agents {
         }
     }
 
-    pub fn mark_ahead(&mut self, name: &str, message: String, now: i64) {
+    pub fn mark_ahead(&mut self, name: &str, message: String, now: Monotonic) {
         self.registry.ahead(name, message, now);
     }
 

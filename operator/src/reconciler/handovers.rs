@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sluice_index::{Class, Snapshot};
+use sluice_index::{Class, Monotonic, Snapshot};
 use sluice_status::NodeRegistry;
 
 use crate::planner::FleetPlan;
@@ -22,12 +22,12 @@ pub struct Handovers(BTreeMap<String, Handover>);
 struct Handover {
     balancer_uids: BTreeSet<String>,
     /// In monotonic milliseconds.
-    ends_at: i64,
+    ends_at: Monotonic,
 }
 
 impl Handovers {
     /// Begins a handover for each load balancer that a node loses from `before` to `after`. Returns true if there is any.
-    pub fn begin(&mut self, before: &Snapshot, after: &Snapshot, now: i64) -> bool {
+    pub fn begin(&mut self, before: &Snapshot, after: &Snapshot, now: Monotonic) -> bool {
         let existing: BTreeSet<&String> =
             after.balancers.iter().map(|balancer| &balancer.object.uid).collect();
         // Many nodes move between the same two classes.
@@ -50,7 +50,7 @@ impl Handovers {
     }
 
     /// Ends the handovers that are over. Returns true if there is any.
-    pub fn advance(&mut self, registry: &NodeRegistry, plans: &FleetPlan, now: i64) -> bool {
+    pub fn advance(&mut self, registry: &NodeRegistry, plans: &FleetPlan, now: Monotonic) -> bool {
         let before = self.0.len();
         self.0.retain(|name, handover| {
             let node = registry.nodes().get(name);
@@ -64,7 +64,7 @@ impl Handovers {
         self.0.len() < before
     }
 
-    pub fn next_end(&self) -> Option<i64> {
+    pub fn next_end(&self) -> Option<Monotonic> {
         self.0.values().map(|handover| handover.ends_at).min()
     }
 

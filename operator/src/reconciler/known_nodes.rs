@@ -1,5 +1,6 @@
 //! Determines whether the leader knows every node that it may have to wait for.
 
+use sluice_index::Monotonic;
 use sluice_status::RECONNECT_MS;
 
 /// The nodes are known from the store or from the existing statuses. If both are lost, a node with a plan from another store
@@ -7,7 +8,7 @@ use sluice_status::RECONNECT_MS;
 #[derive(Debug)]
 pub struct KnownNodes {
     /// The time at which this leader started, in monotonic milliseconds.
-    started: i64,
+    started: Monotonic,
     /// Whether the store has any node.
     stored: bool,
     /// Whether any node has a status. `None` until the statuses are listed.
@@ -17,7 +18,7 @@ pub struct KnownNodes {
 
 impl KnownNodes {
     /// `stored` is true if the store has any node.
-    pub fn new(stored: bool, started: i64) -> KnownNodes {
+    pub fn new(stored: bool, started: Monotonic) -> KnownNodes {
         KnownNodes { started, stored, listed: None, foreign_node_seen: false }
     }
 
@@ -41,13 +42,13 @@ impl KnownNodes {
     }
 
     /// Whether the leader knows every node, or has waited long enough for the unknown ones.
-    pub fn all_known(&self, now: i64) -> bool {
+    pub fn all_known(&self, now: Monotonic) -> bool {
         let Some(has_listed_nodes) = self.listed else { return false };
         has_listed_nodes || self.stored || !self.foreign_node_seen || now >= self.deadline()
     }
 
     /// Returns the time at which the leader stops waiting for unknown nodes.
-    pub fn deadline(&self) -> i64 {
+    pub fn deadline(&self) -> Monotonic {
         self.started + RECONNECT_MS
     }
 }
@@ -67,14 +68,14 @@ mod tests {
             (false, false, true, begun + RECONNECT_MS),
         ];
         for (stored, told, came, at) in cases {
-            let mut former = KnownNodes::new(stored, begun);
+            let mut former = KnownNodes::new(stored, Monotonic(begun));
             if came {
                 former.saw_foreign_node();
             }
-            assert!(!former.all_known(at), "the statuses are not listed yet");
+            assert!(!former.all_known(Monotonic(at)), "the statuses are not listed yet");
             former.set_listed(told);
-            assert!(former.all_known(at), "{former:?}");
-            assert!(at == begun || !former.all_known(at - 1), "{former:?}");
+            assert!(former.all_known(Monotonic(at)), "{former:?}");
+            assert!(at == begun || !former.all_known(Monotonic(at - 1)), "{former:?}");
         }
     }
 }

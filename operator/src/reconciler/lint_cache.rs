@@ -7,9 +7,10 @@ use std::sync::Arc;
 use sluice_crds::Kind;
 use sluice_index::{Index, Snapshot};
 use sluice_lint::machine::run_order;
-use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_set_warning, cluster_warning, lint};
+use sluice_lint::{Cluster, LintContext, Warning, cluster_set_warning, cluster_warning, lint};
 use sluice_plan::Failsafe;
 use sluice_policy::{Action, Filter};
+use sluice_problem::Reason;
 use sluice_sets::FeedExceptions;
 
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
-use sluice_crds::{Kind, reason};
+use sluice_crds::Kind;
 use sluice_distribute::Flows;
 use sluice_feed::Targets;
 use sluice_flood::detect::{Rate, Settings};
@@ -14,6 +14,7 @@ use sluice_flood::monitor::{Report, Watched, WatchedProtection};
 use sluice_index::{Index, ObjectKey, Snapshot};
 use sluice_plan::{Capacity, Load, Sflow};
 use sluice_policy::{Protection, StandbyDecisions};
+use sluice_problem::Reason;
 use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
 use sluice_status::NodeCounts;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -353,8 +354,10 @@ impl Mitigations {
         index.set_escalations(requests);
 
         // A record with only one witness applies only on that node.
-        // If the switches are the witness, its name is empty and matches no node.
-        let confined = |record: &Arc<Mitigation>| Some((record.uid.clone(), record.sole_witness.clone()?));
+        // If the switches are the witness, no node gets it.
+        let confined = |record: &Arc<Mitigation>| {
+            Some((record.uid.clone(), record.kind.sole_witness()?.node().map(str::to_owned)))
+        };
         index.confine_mitigations(self.ledger.records().iter().filter_map(confined).collect());
     }
 }
@@ -382,13 +385,16 @@ fn is_conclusive(counts: &NodeCounts) -> bool {
 /// Describes the nodes that have rejected a mitigation's filter. Nodes that are slow or unreachable have their own alerts.
 fn load_failure(counts: &NodeCounts) -> Option<String> {
     let NodeCounts { rejected, desired, failing, .. } = counts;
-    let example = failing.iter().find(|(_, why, _)| why != reason::UNREACHABLE);
-    let example = example.map_or_default(|(node, _, detail)| format!(" ({node}: {detail})"));
+    let example = failing.iter().find(|failing| failing.problem.reason != Reason::Unreachable);
+    let example =
+        example.map_or_default(|failing| format!(" ({}: {})", failing.node, failing.problem.message));
     (*rejected > 0).then(|| format!("{rejected} of {desired} nodes could not load the rules{example}"))
 }
 
 #[cfg(test)]
 mod tests {
+    use sluice_problem::Problem;
+
     use super::*;
 
     #[test]
@@ -397,9 +403,13 @@ mod tests {
             |programmed, rejected| NodeCounts { desired: 3, programmed, rejected, ..NodeCounts::default() };
         assert!(!is_conclusive(&NodeCounts::default()) && !is_conclusive(&counts(2, 0)));
         assert!(is_conclusive(&counts(3, 0)) && load_failure(&counts(3, 0)).is_none());
-        let failing = [("a", reason::UNREACHABLE, "silent"), ("b", "TooManyFilters", "65 filters")];
-        let failing =
-            failing.map(|(node, why, detail)| (node.to_owned(), why.to_owned(), detail.to_owned())).into();
+        let failing = [("a", Reason::Unreachable, "silent"), ("b", Reason::TooManyRules, "65 filters")];
+        let failing = failing
+            .map(|(node, why, detail)| sluice_status::NodeProblem {
+                node: node.to_owned(),
+                problem: Problem::new(why, detail),
+            })
+            .into();
         let rejected = NodeCounts { failing, ..counts(1, 1) };
         assert!(is_conclusive(&rejected));
         assert_eq!(

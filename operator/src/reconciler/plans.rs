@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use sluice_balance::leader::PodLosses;
-use sluice_index::{Index, Snapshot};
+use sluice_index::{Index, Monotonic, Snapshot};
 use sluice_plan::encode;
 use sluice_raft::{Blob, Bytes, Command, PlanPolicies, State, Successors};
 use sluice_status::NodeRegistry;
 
 use super::handovers::Handovers;
 use super::rejected_edits::RejectedEdits;
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 use crate::fleet_status::backend_health::HealthVotes;
 use crate::fleet_status::service_reports::{ServiceReports, local_services};
 use crate::planner::{self, AllDrains, BackendStates, FleetPlan, Recovery};
@@ -72,7 +72,7 @@ impl Plans {
         if !self.has_planned {
             return snapshot;
         }
-        let has_new_handovers = self.handovers.begin(&self.current.snapshot, &snapshot, monotonic_ms());
+        let has_new_handovers = self.handovers.begin(&self.current.snapshot, &snapshot, monotonic_now());
         if !has_new_handovers {
             return snapshot;
         }
@@ -91,7 +91,7 @@ impl Plans {
         self.pod_losses.update(
             &local_services(&self.current.snapshot),
             &local_services(&snapshot),
-            monotonic_ms(),
+            monotonic_now().0,
         );
         self.backends = self.backend_states(&snapshot, registry);
         self.current = planner::plan(snapshot, committed, &self.backends, recovery);
@@ -140,8 +140,8 @@ impl Plans {
     /// Evaluates the nodes' reports about the backends in `snapshot`.
     fn backend_states(&self, snapshot: &Snapshot, registry: &NodeRegistry) -> BackendStates {
         let rings = &self.current.rings;
-        let votes = HealthVotes::count(snapshot, rings, registry, monotonic_ms());
-        let reports = ServiceReports::of(snapshot, rings, registry, &self.pod_losses, monotonic_ms());
+        let votes = HealthVotes::count(snapshot, rings, registry, monotonic_now());
+        let reports = ServiceReports::of(snapshot, rings, registry, &self.pod_losses, monotonic_now());
         let services = reports.backends(&votes);
         BackendStates { unhealthy: votes.unhealthy, services }
     }
@@ -158,12 +158,12 @@ impl Plans {
     }
 
     /// Ends the handovers that are over. Returns true if the plans must change.
-    pub fn advance_handovers(&mut self, registry: &NodeRegistry, now: i64) -> bool {
+    pub fn advance_handovers(&mut self, registry: &NodeRegistry, now: Monotonic) -> bool {
         self.handovers.advance(registry, &self.current, now)
     }
 
     /// Returns the monotonic time at which the next handover or the next wait after a loss of pods ends.
-    pub fn next_deadline(&self, now: i64) -> Option<i64> {
-        self.handovers.next_end().into_iter().chain(self.pod_losses.next_expiry(now)).min()
+    pub fn next_deadline(&self, now: Monotonic) -> Option<Monotonic> {
+        self.handovers.next_end().into_iter().chain(self.pod_losses.next_expiry(now.0).map(Monotonic)).min()
     }
 }

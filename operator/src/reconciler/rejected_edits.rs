@@ -8,13 +8,14 @@ use std::sync::Arc;
 use sluice_crds::Kind;
 use sluice_index::{RejectedEdit, Running, Snapshot};
 use sluice_policy::{Filter, ObjectRef};
+use sluice_problem::{Problem, Reason};
 use sluice_status::{NodeRegistry, NodeState};
 
 use crate::planner::FleetPlan;
 
-const INTERFACE_MISSING: &str = "InterfaceMissing";
 /// The reasons with which an agent names the policy that it rejects. The others come from its kernel.
-const REASONS: [&str; 4] = [INTERFACE_MISSING, "VerifierRefused", "ProgramTooLarge", "AttachRefused"];
+const REASONS: [Reason; 4] =
+    [Reason::InterfaceMissing, Reason::VerifierRefused, Reason::ProgramTooLarge, Reason::AttachRefused];
 
 #[derive(Default)]
 pub struct RejectedEdits {
@@ -39,11 +40,12 @@ impl RejectedEdits {
 
     /// Returns the edit that caused the rejection. A filter with a rollout that the kernel rejects is left to its gates.
     fn cause(&self, name: &str, node: &NodeState, plans: &FleetPlan) -> Option<RejectedEdit> {
-        let (_, reason, detail) =
-            node.rejected.as_ref().filter(|(hash, ..)| Some(*hash) == plans.hash_of(name))?;
-        let reason = REASONS.into_iter().find(|known| known == reason)?;
+        let rejection =
+            node.rejected.as_ref().filter(|rejection| Some(rejection.hash) == plans.hash_of(name))?;
+        let reason = REASONS.into_iter().find(|known| *known == rejection.problem.reason)?;
+        let uid = rejection.policy.as_ref()?;
         let class = plans.snapshot.class_of(name)?;
-        let rejected = class.objects().find(|object| object.uid == node.rejected_policy)?.clone();
+        let rejected = class.objects().find(|object| object.uid == *uid)?.clone();
 
         let verdict = node.policies.get(&rejected.uid)?;
         let generation = verdict.generation;
@@ -52,7 +54,7 @@ impl RejectedEdits {
             return None;
         }
         let version = self.versions.get(&(rejected.uid.clone(), generation)).cloned().map(Running::Filter);
-        let running = if reason == INTERFACE_MISSING {
+        let running = if reason == Reason::InterfaceMissing {
             let names = verdict.interfaces.iter().map(|interface| interface.name.clone()).collect();
             version.unwrap_or(Running::Interfaces { generation, names })
         } else {
@@ -64,10 +66,10 @@ impl RejectedEdits {
             version?
         };
 
-        let cause = detail.trim_end_matches("; the node keeps its previous plan");
+        let cause = &rejection.problem.message;
         let kept = if matches!(running, Running::Filter(_)) { "" } else { "the interfaces of " };
         let message = format!("{cause}; the node keeps {kept}generation {generation}");
-        Some(RejectedEdit { rejected, running, reason, message })
+        Some(RejectedEdit { rejected, running, problem: Problem::new(reason, message) })
     }
 
     /// Lets a node try again, because it may have another kernel, release or interface. Returns true if the plans must change.
@@ -88,7 +90,8 @@ impl RejectedEdits {
                     .is_some_and(|class| class.objects().any(|assigned| assigned == object))
             };
             edits.retain(|edit| {
-                is_assigned(&edit.rejected) && (edit.reason == INTERFACE_MISSING || !have_filters_changed)
+                is_assigned(&edit.rejected)
+                    && (edit.problem.reason == Reason::InterfaceMissing || !have_filters_changed)
             });
             !edits.is_empty()
         });

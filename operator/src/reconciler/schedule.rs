@@ -90,12 +90,12 @@ impl Schedule {
 /// Sleeps until a time in Unix milliseconds. Never completes for `None`.
 pub async fn sleep_until_wall_time(at: Option<i64>) {
     match at {
-        Some(at) => sleep_until(instant_of(at, clock::now())).await,
+        Some(at) => sleep_until(instant_in(at - clock::now())).await,
         None => pending().await,
     }
 }
 
-/// Converts a time in milliseconds of the clock that reads `now`. A past time becomes the present.
-pub fn instant_of(at: i64, now: i64) -> Instant {
-    Instant::now() + Duration::from_millis((at - now).max(0).unsigned_abs())
+/// Returns the instant after this time, or the present if the time is negative.
+pub fn instant_in(milliseconds: i64) -> Instant {
+    Instant::now() + Duration::from_millis(milliseconds.max(0).unsigned_abs())
 }

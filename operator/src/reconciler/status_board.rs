@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_checkpoint::Risk;
-use sluice_index::Desired;
+use sluice_index::{Desired, Monotonic};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::schedule::instant_of;
-use crate::clock::monotonic_ms;
+use super::schedule::instant_in;
+use crate::clock::monotonic_now;
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::machines::MachineWarnings;
 
@@ -30,7 +30,7 @@ pub struct StatusBoard {
     /// The duration of the last rebuild.
     rebuild_took: Duration,
     /// The monotonic time at which the status next changes without an event.
-    next_deadline: Option<i64>,
+    next_deadline: Option<Monotonic>,
 }
 
 impl StatusBoard {
@@ -67,7 +67,7 @@ impl StatusBoard {
     }
 
     /// Ends the rebuild that started at `begun`.
-    pub fn schedule_rebuild(&mut self, begun: Instant, next_deadline: Option<i64>) {
+    pub fn schedule_rebuild(&mut self, begun: Instant, next_deadline: Option<Monotonic>) {
         self.next_deadline = next_deadline;
         self.published_at = Instant::now();
         self.rebuild_took = self.published_at - begun;
@@ -83,7 +83,7 @@ impl StatusBoard {
         let latest = self.published_at + MAX_STATUS_INTERVAL;
         let wanted = match self.next_deadline {
             _ if has_news => earliest,
-            Some(deadline) => earliest.max(instant_of(deadline, monotonic_ms())),
+            Some(deadline) => earliest.max(instant_in(deadline - monotonic_now())),
             None => latest,
         };
         wanted.min(latest)

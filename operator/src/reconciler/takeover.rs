@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sluice_address_set::AddressSet;
 use sluice_compile::filter_hash;
 use sluice_distribute::{is_behind, may_serve, running_origin};
-use sluice_index::{Index, Snapshot};
+use sluice_index::{Index, Monotonic, Snapshot};
 use sluice_plan::Epoch;
 use sluice_policy::Filter;
 use sluice_proto::v1::{Hello, PlanSummary};
@@ -14,7 +14,7 @@ use sluice_raft::{Blob, Bytes, Command, Leadership, Lineage, PlanOrigin, Propose
 use sluice_status::{NodeState, RECONNECT_MS};
 
 use super::agents::Agents;
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 use crate::planner::{FleetPlan, Frozen, KeptClass};
 use crate::stored;
 use crate::stored::index_edits::INDEX;
@@ -29,7 +29,7 @@ pub struct Takeover {
     /// Nodes that enforce an epoch that this store never committed.
     ahead: BTreeMap<String, AheadNode>,
     /// The monotonic time at which the first such node reported.
-    first_ahead_at: Option<i64>,
+    first_ahead_at: Option<Monotonic>,
     /// `None` if only `recover` admits those nodes.
     exclusivity: Option<Exclusivity>,
     kept: Kept,
@@ -145,7 +145,7 @@ impl Takeover {
         epoch: Epoch,
         hello: &Hello,
         agents: &mut Agents,
-        now: i64,
+        now: Monotonic,
     ) -> bool {
         let origin = running_origin(hello)
             .unwrap_or_else(|| PlanOrigin { cluster_id: hello.cluster_id.clone(), epoch });
@@ -212,7 +212,7 @@ impl Takeover {
     /// An outdated store holds deletions that the nodes have already carried out. Its plans would bring those objects back.
     pub fn complete_past_deletions(&self, index: &mut Index, agents: &Agents) {
         let registry = agents.registry();
-        if !self.is_automatic() || self.ahead.is_empty() || !registry.settled(monotonic_ms()) {
+        if !self.is_automatic() || self.ahead.is_empty() || !registry.settled(monotonic_now()) {
             return;
         }
         let deleted = pending_deletions(index);
@@ -250,7 +250,7 @@ impl Takeover {
             }
             if node.losses.as_ref() != Some(&losses) {
                 node.losses = Some(losses);
-                agents.mark_ahead(name, node.message(), monotonic_ms());
+                agents.mark_ahead(name, node.message(), monotonic_now());
             }
         }
     }
@@ -267,12 +267,12 @@ impl Takeover {
     }
 
     /// Returns the time at which to consider the waiting nodes again, if there are any.
-    pub fn next_check(&self, raft: &Raft, now: i64) -> Option<i64> {
+    pub fn next_check(&self, raft: &Raft, now: Monotonic) -> Option<Monotonic> {
         if self.has_waiting_nodes(raft) { Some(now + RECHECK_MS) } else { None }
     }
 
     /// Whether there are waiting nodes, and the leader may admit them now.
-    pub fn is_due(&self, raft: &Raft, index: &Index, agents: &Agents, now: i64) -> bool {
+    pub fn is_due(&self, raft: &Raft, index: &Index, agents: &Agents, now: Monotonic) -> bool {
         if !self.has_waiting_nodes(raft) {
             return false;
         }

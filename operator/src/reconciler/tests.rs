@@ -84,7 +84,7 @@ async fn begin(raft: &Raft) {
     let mut index = Index::default();
     NODES.iter().for_each(|name| _ = index.set_node(name, Node::default()));
     index.update(desired());
-    index.begin_rollouts(monotonic_ms());
+    index.begin_rollouts(monotonic_now());
     let filters = index.snapshot().filters;
     index.set_active([], filters.iter().map(AsRef::as_ref));
     let blobs = IndexWriter::default().entries(index.state(), &State::default()).into_iter().collect();

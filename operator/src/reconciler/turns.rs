@@ -60,14 +60,15 @@ impl TurnQueue {
 
 #[cfg(test)]
 mod tests {
+    use sluice_index::Monotonic;
     use sluice_proto::v1::{Hello, ResourceVerdict, Verdicts};
 
     use super::*;
 
     fn report(registry: &mut NodeRegistry, node: &str, turn_request: u64) {
-        registry.connected(node, &Hello::default(), 0);
+        registry.connected(node, &Hello::default(), Monotonic(0));
         let resources = vec![ResourceVerdict { turn_request, ..ResourceVerdict::default() }];
-        registry.verdicts(node, &Verdicts { resources, ..Verdicts::default() }, 0);
+        registry.verdicts(node, &Verdicts { resources, ..Verdicts::default() }, Monotonic(0));
     }
 
     #[test]
@@ -86,7 +87,7 @@ mod tests {
     fn a_new_leader_waits_for_a_silent_node_until_it_is_removed() {
         let (mut registry, mut queue) =
             (NodeRegistry::default(), TurnQueue::new(Turns([("a".into(), 7)].into())));
-        registry.await_reconnect("a", None, 0);
+        registry.await_reconnect("a", None, Monotonic(0));
         report(&mut registry, "b", 8);
         assert!(!queue.advance(&registry));
         registry.forget("a");

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use sluice_admit::pools_of;
-use sluice_crds::reason;
 use sluice_index::ServiceKey;
 use sluice_policy::{AddressPool, AddressRange};
+use sluice_problem::{Problem, Reason};
 
 use super::cluster::Cluster;
 use super::ledger::Ledger;
 use super::request::{Family, Request, families, sharing_key};
-use super::status::{Problem, invalid};
+use super::status::invalid;
 
 pub struct Allocation<'a> {
     pub cluster: &'a Cluster<'a>,
@@ -35,7 +35,7 @@ impl Allocation<'_> {
                  XdpAddressPool, or ask for a new address with the annotation sluice.dev/pool",
                 self.key.namespace
             );
-            return Err(Problem::new(reason::ADDRESS_NOT_GRANTED, message));
+            return Err(Problem::new(Reason::AddressNotGranted, message));
         }
 
         let pools = self.pools()?;
@@ -47,9 +47,8 @@ impl Allocation<'_> {
         };
         let mut chosen: Vec<_> = families(self.service).into_iter().map(choose).collect();
         if self.request.prefers_dual_stack && chosen.iter().any(Result::is_ok) {
-            let is_shortage = |problem: &Problem| {
-                [reason::NO_ADDRESS_POOL, reason::POOL_EXHAUSTED].contains(&&*problem.reason)
-            };
+            let is_shortage =
+                |problem: &Problem| [Reason::NoAddressPool, Reason::PoolExhausted].contains(&problem.reason);
             chosen.retain(|result| !result.as_ref().is_err_and(is_shortage));
         }
         chosen.into_iter().collect()
@@ -67,7 +66,7 @@ impl Allocation<'_> {
                 "{field}: namespace {} has no pool {name:?}: ask an administrator for it, or write one of {names:?}",
                 self.key.namespace
             );
-            return Err(Problem::new(reason::NO_ADDRESS_POOL, message));
+            return Err(Problem::new(Reason::NoAddressPool, message));
         }
         Ok(named)
     }
@@ -86,7 +85,7 @@ impl Allocation<'_> {
                 let name = &first.object.name;
                 let message =
                     format!("{address}: the serviceSelectors of pool {name} do not match: label the Service");
-                Problem::new(reason::ADDRESS_NOT_GRANTED, message)
+                Problem::new(Reason::AddressNotGranted, message)
             }
             _ => return Ok(()),
         };
@@ -173,7 +172,7 @@ impl Allocation<'_> {
             ),
         };
         Problem::new(
-            if has_pool { reason::POOL_EXHAUSTED } else { reason::NO_ADDRESS_POOL },
+            if has_pool { Reason::PoolExhausted } else { Reason::NoAddressPool },
             message + &of_node.unwrap_or_default(),
         )
     }

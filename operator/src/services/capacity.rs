@@ -6,13 +6,14 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use serde_json::json;
-use sluice_crds::{Capacity, MAX_NEW_FLOWS, ServicePort, reason};
+use sluice_crds::{Capacity, MAX_NEW_FLOWS, ServicePort};
 use sluice_index::ServiceKey;
 use sluice_policy::{Protection, ProtectionMode};
+use sluice_problem::{Problem, Reason};
 
 use super::cluster::Cluster;
 use super::ports::has_range;
-use super::status::{Problem, StatusUpdate, changed_condition, condition, event, invalid};
+use super::status::{StatusUpdate, changed_condition, condition, event, invalid};
 
 const TOTAL_ANNOTATION: &str = "sluice.dev/new-flows-per-second";
 const SOURCE_ANNOTATION: &str = "sluice.dev/new-flows-per-second-per-source";
@@ -97,7 +98,7 @@ pub fn protected(
             let message = format!(
                 "no XdpProtection that covers {address} selects node {name}, which serves it: ask an administrator"
             );
-            return Some(Err(Problem::new(reason::NO_PROTECTION, message)));
+            return Some(Err(Problem::new(Reason::NoProtection, message)));
         }
     }
 
@@ -105,10 +106,10 @@ pub fn protected(
         let message = format!(
             "no XdpProtection in the mode Auto covers {address}, or automatic dropping is paused: ask an administrator"
         );
-        return Some(Err(Problem::new(reason::NO_PROTECTION, message)));
+        return Some(Err(Problem::new(Reason::NoProtection, message)));
     }
     if addresses.is_empty() {
-        return Some(Err(Problem::new(reason::PENDING, "waiting for an address".to_owned())));
+        return Some(Err(Problem::new(Reason::Pending, "waiting for an address".to_owned())));
     }
     let unit = if has_range(ports) { "port or range of consecutive ports" } else { "port" };
     Some(Ok(format!("protected nodes limit each {unit} to {}", describe(capacity))))
@@ -138,9 +139,9 @@ pub fn update(service: &Service, protected: &Protected, now: jiff::Timestamp) ->
     };
     let mut events = Vec::new();
     if let Some(Err(problem)) = protected
-        && problem.reason != reason::PENDING
+        && problem.reason != Reason::Pending
     {
-        events.push(event(EventType::Warning, &problem.reason, problem.message.clone()));
+        events.push(event(EventType::Warning, problem.reason.name(), problem.message.clone()));
     }
     Some(StatusUpdate { patch: json!({"conditions": [changed]}), events })
 }

@@ -12,6 +12,7 @@ use sluice_index::{
     ServiceKey, check_service_ports, generated_for, ingress_addresses, restored_for, service_ports,
 };
 use sluice_policy::Balancer;
+use sluice_problem::Problem;
 
 use super::allocate::Allocation;
 use super::capacity::{self, Protected};
@@ -21,7 +22,7 @@ use super::ledger::{Ledger, Moves};
 use super::preferred;
 use super::request::{Request, check_family, generate, is_managed};
 use super::sharing;
-use super::status::{Problem, Status, StatusUpdate, has_condition, invalid, is_ready, readiness};
+use super::status::{Status, StatusUpdate, has_condition, invalid, is_ready, readiness};
 use crate::stored::LARGE_GENERATED_RING;
 
 pub struct Decisions<'a> {

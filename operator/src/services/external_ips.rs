@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use sluice_crds::reason;
 use sluice_index::ingress_addresses;
+use sluice_problem::{Problem, Reason};
 
 use super::cluster::Cluster;
 use super::request::ADDRESSES_ANNOTATION;
-use super::status::{Problem, Status};
+use super::status::Status;
 
 /// Returns the Service's external IPs that are in a pool.
 /// Leaves out the addresses of nodes, which kube-proxy serves without a load balancer.
@@ -33,11 +33,11 @@ pub fn report(service: &Service, cluster: &Cluster, status: &mut Status) {
     else {
         return;
     };
-    if ready.as_ref().err().is_none_or(|problem| problem.reason == reason::PENDING) {
+    if ready.as_ref().err().is_none_or(|problem| problem.reason == Reason::Pending) {
         let message = format!(
             "spec.externalIPs: {unserved} is in an address pool, but is not served because the Service has another address: \
              request it with the annotation {ADDRESSES_ANNOTATION}, or remove it"
         );
-        *ready = Err(Problem::new(reason::NOT_ANNOUNCED, message));
+        *ready = Err(Problem::new(Reason::NotAnnounced, message));
     }
 }

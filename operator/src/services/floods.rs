@@ -48,7 +48,7 @@ pub fn active(status: &FleetStatus) -> Vec<Arc<Mitigation>> {
         Detail::Mitigation(record) => Some(record),
         _ => None,
     });
-    records.filter(|record| record.is_active() && record.escalation.is_none()).cloned().collect()
+    records.filter(|record| record.is_active() && record.kind.escalation().is_none()).cloned().collect()
 }
 
 pub fn have_same_phases(some: &[Arc<Mitigation>], others: &[Arc<Mitigation>]) -> bool {

@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use sluice_crds::{MAX_PORTS, ServicePort, ServiceProtocol};
+use sluice_problem::Problem;
 
-use super::status::{Problem, invalid};
+use super::status::invalid;
 
 type PortSet = BTreeSet<(ServiceProtocol, u16)>;
 

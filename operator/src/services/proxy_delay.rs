@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
-use sluice_crds::reason;
 use sluice_index::ingress_addresses;
+use sluice_problem::{Problem, Reason};
 use tokio::time::Instant;
 
-use super::status::{Problem, Status, is_ready};
+use super::status::{Status, is_ready};
 
 const DELAY: Duration = Duration::from_secs(2);
 
@@ -30,7 +30,7 @@ impl ProxyDelay {
         }
         if ready.is_ok() && !is_ready(service) && self.0.get(&uid).is_some_and(|end| now < *end) {
             *ready =
-                Err(Problem::new(reason::PENDING, "waiting for kube-proxy to load the address".to_owned()));
+                Err(Problem::new(Reason::Pending, "waiting for kube-proxy to load the address".to_owned()));
         }
     }
 

@@ -9,9 +9,10 @@ use sluice_crds::{
     XdpLoadBalancer, XdpLoadBalancerSpec,
 };
 use sluice_index::{SERVICE_LABEL, generated_name};
+use sluice_problem::Problem;
 
 use super::ports::Ports;
-use super::status::{Problem, invalid};
+use super::status::invalid;
 use crate::args::{ServiceArgs, forwarding_mode};
 
 pub const CLASS: &str = "sluice.dev/xdp";

@@ -5,12 +5,12 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
-use sluice_crds::reason;
 use sluice_index::ServiceKey;
 use sluice_policy::AddressPool;
+use sluice_problem::{Problem, Reason};
 
 use super::request::{ADDRESSES_ANNOTATION, Request, sharing_key};
-use super::status::{Problem, Status};
+use super::status::Status;
 
 /// A Service that has a sharing key and an address.
 struct Member<'a> {
@@ -47,12 +47,12 @@ pub fn report<'a>(services: impl Iterator<Item = (&'a Service, &'a mut Status)>,
                 continue;
             }
             // Other faults come first, because they stop the traffic.
-            let has_fault = ready.as_ref().is_err_and(|problem| problem.reason != reason::PENDING);
+            let has_fault = ready.as_ref().is_err_and(|problem| problem.reason != Reason::Pending);
             if !has_fault && let Some(obstacle) = obstacle(member, &members[..position], pools) {
                 let message = format!(
                     "the Service has an address of its own despite the sharing key {key:?}: {obstacle}"
                 );
-                *ready = Err(Problem::new(reason::NOT_SHARED, message));
+                *ready = Err(Problem::new(Reason::NotShared, message));
             }
         }
     }

@@ -6,8 +6,9 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use kube::runtime::events::{Event, EventType};
 use serde_json::{Value, json};
-use sluice_admit::ClaimError;
-use sluice_crds::{Condition, XdpLoadBalancer, condition_type, reason};
+use sluice_problem::{Problem, Reason};
+
+use sluice_crds::{Condition, XdpLoadBalancer, condition_type};
 use sluice_index::ingress_addresses;
 
 /// The type of Sluice's condition on a Service.
@@ -15,32 +16,8 @@ pub const READY: &str = "sluice.dev/Ready";
 /// The API server's limit for the note of an Event.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// Why a Service is not ready.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    pub reason: String,
-    pub message: String,
-}
-
 pub fn invalid(message: String) -> Problem {
-    Problem::new(reason::INVALID, message)
-}
-
-impl Problem {
-    pub fn new(reason: &str, message: String) -> Problem {
-        Problem { reason: reason.to_owned(), message }
-    }
-
-    /// Names the field or the object that has the problem.
-    pub fn within(self, place: &str) -> Problem {
-        Problem { message: format!("{place}: {}", self.message), ..self }
-    }
-}
-
-impl From<ClaimError> for Problem {
-    fn from(error: ClaimError) -> Problem {
-        Problem::new(error.reason(), error.to_string())
-    }
+    Problem::new(Reason::Invalid, message)
 }
 
 /// Sluice's part of a Service's status.
@@ -68,10 +45,10 @@ pub fn readiness(balancer: &XdpLoadBalancer) -> Result<String, Problem> {
     });
     match ready {
         Some(ready) if ready.status == "True" => Ok(format!("{name} is ready")),
-        Some(ready) if ready.reason != reason::PENDING => {
-            Err(Problem::new(&ready.reason, ready.message.clone()).within(&name))
+        Some(ready) if Reason::named(&ready.reason) != Reason::Pending => {
+            Err(Problem::received(&ready.reason, &ready.message).within(&name))
         }
-        _ => Err(Problem::new(reason::PENDING, format!("waiting for the nodes to apply {name}"))),
+        _ => Err(Problem::new(Reason::Pending, format!("waiting for the nodes to apply {name}"))),
     }
 }
 
@@ -119,17 +96,17 @@ impl Status {
 }
 
 /// Returns the status, reason and message of a condition.
-fn parts(result: &Result<String, Problem>) -> (&str, &str, &str) {
+fn parts(result: &Result<String, Problem>) -> (&str, Reason, &str) {
     let (status, why, message) = match result {
-        Ok(message) => ("True", reason::PROGRAMMED, message),
-        Err(problem) => ("False", problem.reason.as_str(), &problem.message),
+        Ok(message) => ("True", Reason::Programmed, message),
+        Err(problem) => ("False", problem.reason, &problem.message),
     };
     (status, why, &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)])
 }
 
 /// Whether the condition already states this result.
 fn reports(condition: &Condition, result: &Result<String, Problem>) -> bool {
-    (&*condition.status, &*condition.reason, &*condition.message) == parts(result)
+    (&*condition.status, Reason::named(&condition.reason), &*condition.message) == parts(result)
 }
 
 /// Returns the condition for a patch, or `None` if the Service already has it.
@@ -151,7 +128,7 @@ pub fn changed_condition(
     Some(json!({
         "type": type_,
         "status": status,
-        "reason": why,
+        "reason": why.name(),
         "message": message,
         "observedGeneration": generation,
         "lastTransitionTime": since.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
@@ -190,8 +167,8 @@ fn served(
     }
     let is_known = condition(service, READY).is_some_and(|old| reports(old, ready));
     let (_, why, message) = parts(ready);
-    if !is_known && ready.is_err() && why != reason::PENDING {
-        events.push(event(EventType::Warning, why, message.to_owned()));
+    if !is_known && ready.is_err() && why != Reason::Pending {
+        events.push(event(EventType::Warning, why.name(), message.to_owned()));
     }
     Some(StatusUpdate { patch, events })
 }

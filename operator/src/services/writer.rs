@@ -12,13 +12,14 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions
 use kube::runtime::events::{Event, Recorder, Reporter};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::json;
-use sluice_crds::{XdpLoadBalancer, reason};
+use sluice_crds::XdpLoadBalancer;
 use sluice_index::ingress_addresses;
+use sluice_problem::{Problem, Reason};
 use tokio::time::{Instant, timeout};
 
 use super::backoff::Backoff;
 use super::decide::{Decision, Decisions};
-use super::status::{Problem, Status, StatusUpdate};
+use super::status::{Status, StatusUpdate};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The Services that are written at the same time.
@@ -92,7 +93,7 @@ impl Writer {
                          release's chart: {error}",
                         balancer.name_any()
                     );
-                    let ready = Err(Problem::new(reason::WRITE_FAILED, message));
+                    let ready = Err(Problem::new(Reason::WriteFailed, message));
                     decision.status = Status::Served { addresses: ingress_addresses(service), ready };
                 }
             }

@@ -115,10 +115,10 @@ impl Observed {
             let uid = &entry.uid;
             let wave = progress.wave;
             let since = progress.since;
-            let first = *self.waves.entry((uid.clone(), generation, wave)).or_insert(since);
-            if first != since {
+            let first = *self.waves.entry((uid.clone(), generation, wave)).or_insert(since.0);
+            if first != since.0 {
                 self.violations
-                    .push(format!("wave {wave} of {uid}@{generation} began at {first} and at {since}"));
+                    .push(format!("wave {wave} of {uid}@{generation} began at {first} and at {}", since.0));
             }
         }
     }

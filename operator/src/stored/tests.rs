@@ -248,7 +248,11 @@ async fn the_mitigations_of_release_0_4_0_open_whole() {
         "Expired ssdp-amplification",
     ];
     assert_eq!(Vec::from_iter(found), expected);
-    assert!(mitigations.iter().any(|one| one.sole_witness.as_deref() == Some("edge-1")));
+    assert!(
+        mitigations
+            .iter()
+            .any(|one| one.kind.sole_witness().and_then(|witness| witness.node()) == Some("edge-1"))
+    );
     assert!(mitigations.iter().flat_map(|one| &one.patterns).any(|pattern| !pattern.spared().is_empty()));
 }
 

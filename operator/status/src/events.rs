@@ -4,10 +4,9 @@ pub(crate) mod queue;
 
 use serde::Deserialize;
 use serde_json::Value;
-use sluice_crds::{
-    AttackState, AttackStatus, Kind, MitigationPhase, XdpMitigationStatus, condition_type, reason,
-};
+use sluice_crds::{AttackState, AttackStatus, Kind, MitigationPhase, XdpMitigationStatus, condition_type};
 use sluice_index::{ObjectKey, ServiceKey};
+use sluice_problem::Reason;
 
 use crate::nodes::node::{DriftOnNode, NodeState};
 
@@ -131,8 +130,13 @@ impl<'a> EventBuilder<'a> {
         let stalled = Condition::of(after, condition_type::STALLED);
         if stalled.status == "True" {
             if Cause::of(after) != Cause::of(before) {
-                let is_warning = stalled.reason != reason::PAUSED;
-                self.add(is_warning, stalled.reason, worst_reason(after, &stalled), ready.message.to_owned());
+                let is_warning = stalled.reason != Reason::Paused;
+                self.add(
+                    is_warning,
+                    stalled.reason.name(),
+                    worst_reason(after, &stalled),
+                    ready.message.to_owned(),
+                );
             }
             return;
         }
@@ -140,9 +144,9 @@ impl<'a> EventBuilder<'a> {
         let ready_before = Condition::of(before, condition_type::READY);
         let has_new_reason = ready.reason != ready_before.reason;
         if ready.status == "True" {
-            let has_just_expired = has_new_reason && ready.reason == reason::EXPIRED;
+            let has_just_expired = has_new_reason && ready.reason == Reason::Expired;
             if ready_before.status != "True" || has_just_expired {
-                self.add_normal(ready.reason, condition_type::READY, ready.message.to_owned());
+                self.add_normal(ready.reason.name(), condition_type::READY, ready.message.to_owned());
             }
             return;
         }
@@ -150,20 +154,20 @@ impl<'a> EventBuilder<'a> {
         // A generation that waits for another object is rejected, but not yet Stalled.
         let is_rejected = Condition::of(after, condition_type::ACCEPTED).status == "False";
         if has_new_reason && (is_rejected || self.is_warning(&ready)) {
-            self.add_warning(ready.reason, condition_type::READY, ready.message.to_owned());
+            self.add_warning(ready.reason.name(), condition_type::READY, ready.message.to_owned());
         }
     }
 
     /// Whether a Ready condition that is not true causes a Warning Event.
     fn is_warning(&self, ready: &Condition) -> bool {
         let policy_warnings = [
-            reason::UNREACHABLE,
-            reason::NO_NODES,
-            reason::NO_HEALTHY_BACKENDS,
-            reason::CHECKS_FAILING,
-            reason::NOT_ANNOUNCED,
-            reason::SESSION_DOWN,
-            reason::BLACKHOLED,
+            Reason::Unreachable,
+            Reason::NoNodes,
+            Reason::NoHealthyBackends,
+            Reason::ChecksFailing,
+            Reason::NotAnnounced,
+            Reason::SessionDown,
+            Reason::Blackholed,
         ];
         self.object.kind == Kind::XdpNode || policy_warnings.contains(&ready.reason)
     }
@@ -175,7 +179,7 @@ impl<'a> EventBuilder<'a> {
         let is_new_wave = !is_running(before) || string_field(before, "wave") != wave;
         if is_running(after) && is_new_wave {
             self.add_normal(
-                reason::ROLLING_OUT,
+                Reason::RollingOut.name(),
                 &format!("wave {wave}"),
                 string_field(after, "message").to_owned(),
             );
@@ -240,24 +244,20 @@ impl<'a> EventBuilder<'a> {
     }
 }
 
-#[derive(Default)]
 struct Condition<'a> {
     status: &'a str,
-    reason: &'a str,
+    reason: Reason,
     message: &'a str,
 }
 
 impl Condition<'_> {
-    /// Returns empty fields if the status lacks the condition.
+    /// Returns an empty status and the reason Unknown if the status lacks the condition.
     fn of<'a>(status: &'a Value, kind: &str) -> Condition<'a> {
-        let conditions = status["conditions"].as_array();
-        let Some(condition) = conditions.into_iter().flatten().find(|condition| condition["type"] == kind)
-        else {
-            return Condition::default();
-        };
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        let condition = conditions.find(|condition| condition["type"] == kind).unwrap_or(&Value::Null);
         Condition {
             status: string_field(condition, "status"),
-            reason: string_field(condition, "reason"),
+            reason: Reason::named(string_field(condition, "reason")),
             message: string_field(condition, "message"),
         }
     }
@@ -266,7 +266,7 @@ impl Condition<'_> {
 /// Identifies why an object is Stalled. It leaves out node counts and rates, which change while the cause stays the same.
 #[derive(PartialEq)]
 struct Cause<'a> {
-    reason: &'a str,
+    reason: Reason,
     generation: Option<i64>,
     detail: &'a str,
 }
@@ -277,9 +277,9 @@ impl Cause<'_> {
         let accepted = Condition::of(status, condition_type::ACCEPTED);
         let detail = match stalled.reason {
             _ if accepted.status == "False" => accepted.message,
-            reason::REJECTED => worst_reason(status, &stalled),
+            Reason::Rejected => worst_reason(status, &stalled),
             // The message names the gate or the annotation before its first colon.
-            reason::ROLLED_BACK | reason::HALTED => {
+            Reason::RolledBack | Reason::Halted => {
                 let message = status["rollout"]["message"].as_str().unwrap_or_default();
                 message.split(':').next().unwrap_or_default()
             }
@@ -306,7 +306,7 @@ fn string_field<'a>(object: &'a Value, field: &str) -> &'a str {
 
 /// Returns the reason of the first failing node, or else that of the Stalled condition.
 fn worst_reason<'a>(status: &'a Value, stalled: &Condition<'a>) -> &'a str {
-    status["nodes"]["failing"][0]["reason"].as_str().unwrap_or(stalled.reason)
+    status["nodes"]["failing"][0]["reason"].as_str().unwrap_or(stalled.reason.name())
 }
 
 fn drift_note(kind: &str, drift: &DriftOnNode, times: u64) -> String {

@@ -13,6 +13,7 @@ use sluice_index::MissingAgent;
 use sluice_lint::Warning;
 use sluice_plan::Hash;
 use sluice_policy::ProtectionMode;
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::BgpSession;
 
 use crate::nodes::upstream::UpstreamInfo;
@@ -28,8 +29,8 @@ pub struct StatusInput {
     /// Incarnation of the current epochs. A lost store may have used the same generation for another version.
     pub incarnation: u64,
     pub hash: Option<Hash>,
-    /// Reason and message if validation, the compiler or an older VIP claim rejected the newest generation.
-    pub rejection: Option<(String, String)>,
+    /// Set if validation, the compiler or an older VIP claim rejected the newest generation.
+    pub rejection: Option<Problem>,
     /// The older generation that stays active while the newest is rejected.
     pub active_generation: Option<i64>,
     /// The selected nodes, sorted by name.
@@ -40,9 +41,9 @@ pub struct StatusInput {
     pub unready_nodes: Arc<BTreeSet<String>>,
     /// Wall-clock time in Unix milliseconds, for comparison with the creation times in `missing_agents`.
     pub at: i64,
-    /// The reason and message if another object is deleted but still enforced. That object has no status left for
+    /// The problem if another object is deleted but still enforced. That object has no status left for
     /// GitOps tools to read.
-    pub blocked_deletion: Option<(&'static str, String)>,
+    pub blocked_deletion: Option<Problem>,
     pub upstream: UpstreamInfo,
     pub cni_conflict: Option<sluice_index::CniConflict>,
     pub detail: Detail,
@@ -65,8 +66,8 @@ pub enum Detail {
 pub struct PoolInfo {
     pub ipv4: Option<PoolUsage>,
     pub ipv6: Option<PoolUsage>,
-    /// The reason and message if the pool does not work as written.
-    pub problem: Option<(&'static str, String)>,
+    /// The problem if the pool does not work as written.
+    pub problem: Option<Problem>,
     /// Describes a range that only a static route can bring to the nodes.
     pub unannounced: Option<String>,
 }
@@ -95,7 +96,7 @@ impl ProtectionInfo {
     pub fn warning(&self) -> Option<sluice_crds::FilterWarning> {
         self.is_paused.then(|| sluice_crds::FilterWarning {
             rule: None,
-            reason: sluice_crds::reason::PAUSED.to_owned(),
+            reason: Reason::Paused.to_string(),
             message: "automatic dropping is paused: run `kubectl sluice mitigations resume`".to_owned(),
         })
     }
@@ -115,8 +116,8 @@ pub struct Expected {
     pub plan: Hash,
     /// The object's generation in that plan. `None` for a set, and if the plan lacks the object.
     pub generation: Option<i64>,
-    /// The reason and message if the newer version is withheld from the node.
-    pub withheld: Option<Box<(String, String)>>,
+    /// The problem if the newer version is withheld from the node.
+    pub withheld: Option<Box<Problem>>,
 }
 
 impl StatusInput {
@@ -136,6 +137,11 @@ impl StatusInput {
     pub fn is_record_only(&self) -> bool {
         self.mitigation()
             .is_some_and(|record| !record.is_on_nodes() && record.phase != MitigationPhase::Announced)
+    }
+
+    /// Returns the rejection, unless it is an unconfirmed mass deletion, during which the object stays active.
+    pub fn own_rejection(&self) -> Option<&Problem> {
+        self.rejection.as_ref().filter(|rejection| rejection.reason != Reason::MassDeletion)
     }
 
     pub fn rollout(&self) -> Option<&RolloutInfo> {

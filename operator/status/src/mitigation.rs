@@ -6,7 +6,7 @@ use sluice_crds::{
     MitigationPhase as ApiPhase, MitigationRule, NodeReactions, SourceShare, TrafficRate, UpstreamStatus,
     XdpMitigationStatus,
 };
-use sluice_flood::detect::{Group, Rate, Sources};
+use sluice_flood::detect::{Group, Rate, Sources, Witness};
 use sluice_flood::mine::{Evidence, FieldEvidence, ReactionCounts};
 use sluice_flood::mitigation::{
     Attack, Escalation, Mitigation, MitigationPhase, Outcome, Route, kind_names, port_names,
@@ -22,7 +22,8 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
     };
     // The nodes may only have proposed the rule.
     let has_armed = record.phase == MitigationPhase::Enforced || record.dropped > 0;
-    let limit_for = |load: Load| if record.load() == load { record.limit } else { None };
+    let limit = record.kind.limit();
+    let limit_for = |load: Load| limit.filter(|_| record.load() == load).map(|limit| limit.rate);
     let heaviest = record
         .breakdown
         .heaviest
@@ -37,8 +38,8 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         vector: record.vector(),
         phase: phase(record.shown_phase()),
         message: record.status_message().map(str::to_owned).or_else(|| limit_message(record)),
-        only_node: record.sole_witness.clone().filter(|name| !name.is_empty()),
-        armed_by: if has_armed { record.armed_by.clone() } else { Vec::new() },
+        only_node: record.kind.sole_witness().and_then(Witness::node).map(str::to_owned),
+        armed_by: if has_armed { record.kind.armed_by().to_vec() } else { Vec::new() },
         limit: limit_for(Load::NewFlows).map(|limit| Capacity {
             new_flows_per_second: Some(limit.per_second),
             new_flows_per_second_per_source: limit.per_source,
@@ -57,7 +58,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         rules: rules(record),
         dropped: (record.dropped > 0).then_some(dropped),
         would_drop: (record.would_drop > 0).then_some(record.would_drop),
-        upstream: record.escalation.as_ref().map(|escalation| upstream_status(record, escalation)),
+        upstream: record.kind.escalation().map(|escalation| upstream_status(record, escalation)),
         not_announced: record.not_announced.clone(),
         nodes: None,
         conditions: Vec::new(),
@@ -100,13 +101,10 @@ fn limit_message(record: &Mitigation) -> Option<String> {
     let lowering_hint =
         format!("for a lower limit, run: kubectl sluice mitigations approve {} --limit RATE", record.name);
     match record.phase {
-        MitigationPhase::Doubtful if record.limit.is_some() => {
+        MitigationPhase::Doubtful if record.is_limit() => {
             Some(format!("it may be real clients; an approval limits it to {limit}; {lowering_hint}"))
         }
-        MitigationPhase::Doubtful if record.is_limit() => {
-            Some(format!("it may be real clients; an approval limits it to {limit}"))
-        }
-        MitigationPhase::Enforced if record.is_automatic && !record.is_approved => {
+        MitigationPhase::Enforced if record.kind.is_automatic_limit() && !record.is_approved => {
             Some(format!("it may be real clients; fairShare: Auto limits it to {limit}; {lowering_hint}"))
         }
         _ => None,

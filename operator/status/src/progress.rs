@@ -11,8 +11,8 @@ use std::collections::btree_map::Entry;
 use std::fmt;
 use std::sync::Arc;
 
-use sluice_crds::reason;
-use sluice_index::{CNI_CONFLICT, MissingAgent};
+use sluice_index::{MissingAgent, Monotonic};
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::{Note, PolicyVerdict, VerdictStage};
 
 use crate::input::{Detail, Expected, StatusInput};
@@ -47,10 +47,10 @@ pub struct NodeCounts {
     pub interfaces_ready: u32,
     /// Nodes whose last report has some generation of the object on at least one interface.
     pub running: u32,
-    /// (node, reason, message), at most ten.
-    pub failing: Vec<(String, String, String)>,
+    /// At most ten.
+    pub failing: Vec<NodeProblem>,
     /// Warnings from the nodes that enforce the object, by reason.
-    pub notes: BTreeMap<String, NodeNote>,
+    pub notes: BTreeMap<Reason, NodeNote>,
     /// A remark on the nodes that wait for their turn to attach, or an empty string.
     pub turns: String,
     pub dropped_packets: u64,
@@ -58,6 +58,19 @@ pub struct NodeCounts {
     pub oversize: u64,
     /// For an address set, the largest kernel memory use on any node.
     pub kernel_bytes: u64,
+}
+
+/// Why a node does not enforce an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeProblem {
+    pub node: String,
+    pub problem: Problem,
+}
+
+impl fmt::Display for NodeProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.node, self.problem)
+    }
 }
 
 /// A warning from one or more nodes, with the first node's message.
@@ -80,7 +93,7 @@ impl fmt::Display for NodeNote {
     }
 }
 
-pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> NodeCounts {
+pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: Monotonic) -> NodeCounts {
     let mut counts = NodeCounts { turns: turns::remark(input, registry, now), ..NodeCounts::default() };
     if input.expired_at().is_some() {
         counts.count_expired(input, registry, now);
@@ -132,7 +145,7 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
 }
 
 /// Returns the progress and the warnings of an object as if it selected only this node.
-pub fn count_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64) -> NodeCounts {
+pub fn count_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: Monotonic) -> NodeCounts {
     let mut counts = NodeCounts::default();
     counts.note_cni_conflict(input);
     let progress = node_progress(input, expected, node, now);
@@ -147,7 +160,7 @@ impl NodeCounts {
     fn note_cni_conflict(&mut self, input: &StatusInput) {
         if let Some(conflict) = &input.cni_conflict {
             let note = NodeNote { node: conflict.cni.to_owned(), detail: conflict.message(), others: 0 };
-            self.notes.insert(CNI_CONFLICT.to_owned(), note);
+            self.notes.insert(Reason::CniConflict, note);
         }
     }
 
@@ -182,7 +195,7 @@ impl NodeCounts {
         }
     }
 
-    fn count_drops(&mut self, input: &StatusInput, node: &NodeState, now: i64) {
+    fn count_drops(&mut self, input: &StatusInput, node: &NodeState, now: Monotonic) {
         for (_, verdict, total) in counters_of(&node.counters, &input.uid) {
             match verdict {
                 "drop" => {
@@ -205,7 +218,7 @@ impl NodeCounts {
         }
     }
 
-    fn count_expired(&mut self, input: &StatusInput, registry: &NodeRegistry, now: i64) {
+    fn count_expired(&mut self, input: &StatusInput, registry: &NodeRegistry, now: Monotonic) {
         // A policy that was rejected on one interface may still be enforced on another.
         for (name, node) in
             registry.nodes().iter().filter(|(_, node)| node.policies.get(&input.uid).is_some())
@@ -219,7 +232,7 @@ impl NodeCounts {
     }
 
     /// Counts the node's interfaces, and the node if it runs the object. An older generation's interfaces are not ready.
-    fn count_interfaces(&mut self, input: &StatusInput, node: &NodeState, now: i64) {
+    fn count_interfaces(&mut self, input: &StatusInput, node: &NodeState, now: Monotonic) {
         let Some(verdict) = node.policies.get(&input.uid) else { return };
         let ready = u32::try_from(verdict.interfaces.len()).unwrap_or(u32::MAX);
         if ready > 0 || verdict.stage() == VerdictStage::Programmed {
@@ -239,13 +252,13 @@ impl NodeCounts {
         match progress {
             NodeProgress::Programmed => self.programmed += 1,
             NodeProgress::Pending => {}
-            NodeProgress::Rejected(reason, message) => {
+            NodeProgress::Rejected(problem) => {
                 self.rejected += 1;
-                self.list_as_failing(node, &reason, message);
+                self.list_as_failing(node, problem);
             }
             NodeProgress::Unreachable(message) => {
                 self.unreachable += 1;
-                self.list_as_failing(node, reason::UNREACHABLE, message);
+                self.list_as_failing(node, Problem::new(Reason::Unreachable, message));
             }
         }
     }
@@ -253,20 +266,21 @@ impl NodeCounts {
     fn add_missing_agent(&mut self, node: &str) {
         self.desired += 1;
         self.unreachable += 1;
-        self.list_as_failing(node, reason::NO_AGENT, NO_AGENT_MESSAGE.to_owned());
+        self.list_as_failing(node, Problem::new(Reason::NoAgent, NO_AGENT_MESSAGE));
     }
 
-    fn list_as_failing(&mut self, node: &str, reason: &str, message: String) {
+    fn list_as_failing(&mut self, node: &str, problem: Problem) {
         if self.failing.len() < MAX_NAMED_NODES {
-            self.failing.push((node.to_owned(), reason.to_owned(), message));
+            self.failing.push(NodeProblem { node: node.to_owned(), problem });
         }
     }
 }
 
-fn details_by_reason<'a>(notes: impl Iterator<Item = &'a Note>) -> BTreeMap<String, Vec<&'a str>> {
-    let mut details: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+fn details_by_reason<'a>(notes: impl Iterator<Item = &'a Note>) -> BTreeMap<Reason, Vec<String>> {
+    let mut details: BTreeMap<Reason, Vec<String>> = BTreeMap::new();
     for note in notes {
-        details.entry(note.reason.clone()).or_default().push(&note.detail);
+        let Problem { reason, message } = Problem::received(&note.reason, &note.detail);
+        details.entry(reason).or_default().push(message);
     }
     details
 }

@@ -55,7 +55,7 @@ pub fn object_status(
 pub fn object_conditions(input: &StatusInput, counts: &NodeCounts, now: jiff::Timestamp) -> Vec<Condition> {
     let conditions = Conditions::new(&[], input.generation, now);
     match &input.detail {
-        Detail::Mitigation(record) if record.escalation.is_some() => {
+        Detail::Mitigation(record) if record.kind.escalation().is_some() => {
             protection::mitigation_status(input, record, counts, &[], now).conditions
         }
         Detail::Filter(_)

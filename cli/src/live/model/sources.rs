@@ -77,7 +77,8 @@ impl Samples {
         }
         let mut seen: HashSet<IpAddr> = self.current.iter().map(|sample| sample.source).collect();
         let newest_first = std::mem::take(&mut self.earlier).into_iter().rev();
-        let distinct = newest_first.filter(|sample| sample.received_ms >= oldest_ms && seen.insert(sample.source));
+        let distinct =
+            newest_first.filter(|sample| sample.received_ms >= oldest_ms && seen.insert(sample.source));
         for sample in distinct.take(MAX_EARLIER) {
             self.earlier.push_front(sample);
         }

@@ -271,7 +271,8 @@ fn a_blocked_source_stays_listed_with_its_reason() {
     model.samples.expire(1_000, 0);
     let [address] = &model.blocked_without_reason()[..] else { panic!("one address needs a lookup") };
     let listing = sluice_proto::v1::AddressListing { comment: "scans".to_owned(), ..Default::default() };
-    model.add_address_report(address.clone(), AddressReport { listings: vec![listing], ..Default::default() });
+    model
+        .add_address_report(address.clone(), AddressReport { listings: vec![listing], ..Default::default() });
     assert!(model.blocked_without_reason().is_empty());
 
     model.samples.expire(600_000, 0);

@@ -130,3 +130,9 @@ pub enum Witness {
     Node(Arc<str>),
     Switches,
 }
+
+impl Witness {
+    pub fn node(&self) -> Option<&str> {
+        if let Witness::Node(name) = self { Some(name) } else { None }
+    }
+}

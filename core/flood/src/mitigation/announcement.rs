@@ -11,7 +11,7 @@ impl Mitigation {
         if self.phase != MitigationPhase::Announced {
             return None;
         }
-        let discard = match &self.escalation.as_ref()?.route {
+        let discard = match &self.kind.escalation()?.route {
             Route::FlowSpec(rules) => Discard::Flows(rules.iter().map(|(_, rule)| rule.clone()).collect()),
             Route::Blackhole => {
                 let Blackhole { communities, large_communities, .. } = upstream.blackhole.clone()?;

@@ -89,7 +89,9 @@ impl Mitigation {
         let action = match pattern.defence().or(refined) {
             Some(Defence::SynChallenge) => Action::Challenge,
             Some(Defence::EchoLimit) => limit_to(echo_limit(protection.threshold.packets_per_second)),
-            Some(Defence::Capacity) => limit_to(self.limit.map_or(1, |limit| limit.per_second.into())),
+            Some(Defence::Capacity) => {
+                limit_to(self.kind.limit().map_or(1, |limit| limit.rate.per_second.into()))
+            }
             _ => Action::Drop,
         };
         let sparing = if pattern.needs_flow() { Sparing::WantedAndForwarded } else { Sparing::Wanted };

@@ -210,8 +210,11 @@ impl Ledger {
         if self.records[position].deadline - now < lease_ms(protection) / 2 {
             self.renew(protection, now);
         }
-        if self.records[position].is_automatic && !protection.limits_automatically() {
-            self.edit(position).is_automatic = false;
+        if self.records[position].kind.is_automatic_limit()
+            && !protection.limits_automatically()
+            && let Some(limit) = self.edit(position).kind.limit_mut()
+        {
+            limit.is_automatic = false;
         }
         let phase = phase_of(&self.records[position], protection.mode);
         if phase != self.records[position].phase {
@@ -236,7 +239,7 @@ impl Ledger {
     fn active_positions(&self, is_chosen: impl Fn(&Mitigation) -> bool) -> Vec<usize> {
         let mut positions = Vec::new();
         for (position, record) in self.records.iter().enumerate() {
-            if record.is_active() && record.escalation.is_none() && is_chosen(record) {
+            if record.is_active() && record.kind.escalation().is_none() && is_chosen(record) {
                 positions.push(position);
             }
         }
@@ -298,7 +301,9 @@ impl Ledger {
         let record = self.edit(position);
         record.phase = phase;
         record.revision += 1;
-        record.load_failure = None;
+        if let Some(rules) = record.kind.mined_mut() {
+            rules.load_failure = None;
+        }
         record.node_pause = None;
         record.is_ineffective = false;
         self.changes.transitions.push(self.records[position].clone());

@@ -1,31 +1,28 @@
 //! The record of one mitigation. Its JSON is a stored format.
 
+mod kind;
 mod node_decisions;
+mod stored_kind;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{FlowLimit, FlowRule, Hash, Load};
+use sluice_plan::{Hash, Load};
 use sluice_policy::Protection;
 
 use super::attack::{Attack, kind_names};
-use crate::detect::{
-    CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Vector, Witness, hex_packets,
-};
+use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Vector, hex_packets};
 use crate::mine::{DEFAULT_MAX_PATTERNS, Pattern};
 use crate::standby::{Breakdown, CONNECTIONS_VECTOR, REQUESTS_VECTOR};
+pub use kind::{Escalation, Filtered, MinedRules, MitigationKind, NodeDefence, NodeLimit, Route};
 
 /// A mitigation's name has at most 63 characters. The protection's name and the vector each get this many.
 const NAME_PART_LENGTH: usize = 27;
 /// The name ends with this many digits of the uid.
 const NAME_SUFFIX_LENGTH: usize = 6;
 const UID_LENGTH: usize = 32;
-
-/// Stands for the switches in [`Mitigation::sole_witness`].
-pub(super) const SWITCHES: &str = "";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -37,15 +34,10 @@ pub struct Mitigation {
     pub protection_uid: String,
     pub target: IpNet,
     pub patterns: Vec<Pattern>,
+    #[serde(flatten, with = "stored_kind")]
+    pub kind: MitigationKind,
     /// Why a part of the flood is not dropped.
     pub message: Option<String>,
-    /// Says how many nodes could not load the rules, and why.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub load_failure: Option<String>,
-    /// Set until a second witness has confirmed the flood: the name of a node, or empty for the switches. Only that node gets the
-    /// rules.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sole_witness: Option<String>,
     /// The failsafe passes a notable part of the flood.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_overridden: bool,
@@ -68,9 +60,6 @@ pub struct Mitigation {
     pub would_drop: u64,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,
-    /// Set if the record asks routers to drop another record's flood. It then has no patterns.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub escalation: Option<Escalation>,
     /// By position, why a pattern gets no FlowSpec rule. A new leader lacks the samples to find that out again.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unsafe_upstream: BTreeMap<usize, String>,
@@ -79,30 +68,15 @@ pub struct Mitigation {
     pub not_announced: Option<String>,
     #[serde(default, skip_serializing_if = "Sources::is_empty")]
     pub sources: Sources,
-    /// Some of the nodes that have armed or proposed the rule. If there are any, the leader sends no filter to the nodes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub armed_by: Vec<String>,
     /// The last value of the approval annotation that has had its effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotation: Option<bool>,
     /// The traffic may be real clients. Only an approval limits it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_doubtful: bool,
-    /// The limit that the nodes have armed or propose. [`Mitigation::load`] says what it counts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limit: Option<FlowLimit>,
-    /// The rate that the nodes proposed, if a user has approved another.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proposed_limit: Option<u32>,
-    /// A node has chosen the limit, and `fairShare: Auto` approves it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_automatic: bool,
-    /// The heaviest sources that a node with the limit has last reported.
+    /// The heaviest sources that a node has last reported, and the share of each.
     #[serde(default, skip_serializing_if = "Breakdown::is_empty")]
     pub breakdown: Breakdown,
-    /// All sources that the nodes have listed. The pattern has only the first of them. The next reports tell a new leader.
-    #[serde(skip)]
-    pub listed: BTreeSet<IpAddr>,
     /// A stored record may have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attack: Option<Attack>,
@@ -115,9 +89,6 @@ pub struct Mitigation {
     /// The Service or load balancer at the target, as `KIND NAMESPACE/NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// Set if the flood is dropped without a mitigation. The record then has no patterns.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub filtered: Option<Filtered>,
     /// The flood passes although the rules are enforced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ineffective: bool,
@@ -129,15 +100,6 @@ pub struct NodePause {
     pub message: String,
     /// No node is left that drops the flood.
     pub is_total: bool,
-}
-
-/// What drops a flood that needs no mitigation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Filtered {
-    /// A user's rule, as `POLICY/RULE`.
-    Rule(String),
-    /// The flood arrives at a port that its load balancer lacks.
-    ClosedPort,
 }
 
 /// Records, metrics and the admin API contain the names of the variants.
@@ -153,38 +115,11 @@ pub enum MitigationPhase {
     Doubtful,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Escalation {
-    /// The name of the flood's mitigation.
-    pub parent: String,
-    pub route: Route,
-    /// How long it lasts while no node sees the flood.
-    pub hold_ms: i64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Route {
-    /// Each rule comes with the position of its pattern.
-    FlowSpec(Vec<(usize, FlowRule)>),
-    Blackhole,
-}
-
-impl Route {
-    pub fn vector(&self) -> &'static str {
-        if *self == Route::Blackhole { "blackhole" } else { "flowspec" }
-    }
-
-    pub fn rules(&self) -> &[(usize, FlowRule)] {
-        if let Route::FlowSpec(rules) = self { rules } else { &[] }
-    }
-}
-
 impl Mitigation {
     /// The ledger sets the phase and the deadline.
     pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
         let Finding { target, patterns, rate, usual, evidence, sole_witness, sources, .. } = finding;
-        let sole_witness = if patterns.is_empty() { None } else { sole_witness.as_ref().map(name_of) };
+        let sole_witness = if patterns.is_empty() { None } else { sole_witness };
         let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
         let (name, uid) =
             name_and_uid(protection, patterns.first().map_or("flood", Pattern::vector), &identity);
@@ -205,9 +140,8 @@ impl Mitigation {
             protection_uid: protection.object.uid.clone(),
             target,
             patterns,
+            kind: MitigationKind::Mined(MinedRules { sole_witness, load_failure: None }),
             message: finding.remainder,
-            load_failure: None,
-            sole_witness,
             is_overridden: false,
             is_lifted: false,
             phase: MitigationPhase::Unmitigated,
@@ -221,21 +155,14 @@ impl Mitigation {
             dropped: 0,
             would_drop: 0,
             evidence: evidence.into(),
-            escalation: None,
             unsafe_upstream: BTreeMap::new(),
             not_announced: None,
             sources,
-            armed_by: Vec::new(),
             annotation: None,
             is_doubtful: finding.is_doubtful,
-            limit: None,
-            proposed_limit: None,
-            is_automatic: false,
             breakdown: Breakdown::default(),
-            listed: BTreeSet::new(),
             node_pause: None,
             service: None,
-            filtered: None,
             is_ineffective: false,
         }
     }
@@ -253,7 +180,15 @@ impl Mitigation {
         let kind = vectors.first().map_or_else(|| "flood".to_owned(), |vector| vector.kind.to_string());
         let (name, uid) = name_and_uid(protection, &kind, &format!("{} filtered", record.uid));
         let attack = record.attack.clone().map(|attack| Attack { id: name.clone(), ..attack });
-        Mitigation { name, uid, attack, vectors, filtered: Some(by), dropped: dropped as u64, ..record }
+        Mitigation {
+            name,
+            uid,
+            attack,
+            vectors,
+            kind: MitigationKind::Filtered(by),
+            dropped: dropped as u64,
+            ..record
+        }
     }
 
     /// Returns a new record for this flood. The ledger sets its phase.
@@ -273,11 +208,11 @@ impl Mitigation {
             sources: self.sources.clone(),
             ..Finding::default()
         };
-        let escalation = Some(Escalation { parent: self.name.clone(), route, hold_ms });
+        let kind = MitigationKind::Escalation(Escalation { parent: self.name.clone(), route, hold_ms });
         Mitigation {
             name,
             uid,
-            escalation,
+            kind,
             attack: self.attack.clone(),
             vectors: self.vectors.clone(),
             service: self.service.clone(),
@@ -296,7 +231,7 @@ impl Mitigation {
             MitigationPhase::Observed
         } else if self.is_ineffective && self.is_active() {
             MitigationPhase::Unmitigated
-        } else if self.filtered.is_some() && self.is_active() {
+        } else if self.kind.filtered().is_some() && self.is_active() {
             MitigationPhase::Enforced
         } else {
             self.phase
@@ -320,7 +255,7 @@ impl Mitigation {
 
     /// Whether the detector has found no rule for its flood.
     pub(crate) fn lacks_rule(&self) -> bool {
-        self.patterns.is_empty() && self.filtered.is_none()
+        self.patterns.is_empty() && self.kind.filtered().is_none()
     }
 
     /// Returns its attack, unless the traffic may be clients or has turned out to be.
@@ -333,7 +268,7 @@ impl Mitigation {
 
     /// Whether it records a rule that nodes have armed by themselves.
     pub fn is_standby(&self) -> bool {
-        !self.armed_by.is_empty()
+        matches!(self.kind, MitigationKind::Defence(_) | MitigationKind::Limit(_))
     }
 
     /// Whether the finding has further patterns for the same flood. Rules that a user has seen and decided stay as they are.
@@ -344,14 +279,14 @@ impl Mitigation {
             matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::Observed) && !self.is_approved;
         is_undecided
             && self.target == finding.target
-            && self.sole_witness == finding.sole_witness.as_ref().map(name_of)
+            && self.kind.sole_witness() == finding.sole_witness.as_ref()
             && self.patterns.len() + finding.patterns.len() <= DEFAULT_MAX_PATTERNS
             && finding.patterns.iter().all(|new| self.patterns.iter().any(|old| kind(old) == kind(new)))
     }
 
     /// Whether it limits traffic that the nodes serve.
     pub fn is_limit(&self) -> bool {
-        self.limit.is_some()
+        self.kind.limit().is_some()
     }
 
     /// Whether it records a defence that nodes would arm if they were allowed to.
@@ -361,7 +296,7 @@ impl Mitigation {
 
     /// Whether it describes traffic that may be real clients, and nobody has approved a limit.
     pub fn is_in_doubt(&self) -> bool {
-        self.is_doubtful && !self.is_approved && !self.is_automatic
+        self.is_doubtful && !self.is_approved && !self.kind.is_automatic_limit()
     }
 
     /// Returns the traffic that its limit counts.
@@ -373,8 +308,7 @@ impl Mitigation {
 
     /// Whether nodes should have its filter.
     pub fn is_on_nodes(&self) -> bool {
-        self.escalation.is_none()
-            && !self.is_standby()
+        self.kind.mined().is_some()
             && matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::AwaitingApproval)
     }
 
@@ -399,20 +333,17 @@ impl Mitigation {
             name: self.name.clone(),
             target: self.target,
             patterns: self.patterns.clone(),
-            sole_witness: self.sole_witness.as_deref().map(|name| match name {
-                SWITCHES => Witness::Switches,
-                name => Witness::Node(name.into()),
-            }),
+            sole_witness: self.kind.sole_witness().cloned(),
         })
     }
 
     /// Returns the distinct vectors, separated by commas.
     pub fn vector(&self) -> String {
-        if self.filtered.is_some() {
+        if self.kind.filtered().is_some() {
             return kind_names(&self.vectors).join(",");
         }
         let mut vectors: Vec<&str> =
-            self.escalation.iter().map(|escalation| escalation.route.vector()).collect();
+            self.kind.escalation().into_iter().map(|escalation| escalation.route.vector()).collect();
         for vector in self.patterns.iter().map(Pattern::vector) {
             if !vectors.contains(&vector) {
                 vectors.push(vector);
@@ -433,10 +364,6 @@ pub(super) fn vectors_of(evidence: &[CapturedPacket], patterns: &[Pattern]) -> V
         packets.partition(|packet| patterns.iter().any(|pattern| pattern.matches(packet)));
     let packets = if matching.is_empty() { others } else { matching };
     Vector::summarise(packets.iter().map(|packet| (Vector::of(packet), 1.0)))
-}
-
-fn name_of(witness: &Witness) -> String {
-    if let Witness::Node(name) = witness { name.to_string() } else { SWITCHES.to_owned() }
 }
 
 fn name_and_uid(protection: &Protection, vector: &str, identity: &str) -> (String, String) {

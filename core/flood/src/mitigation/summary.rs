@@ -1,7 +1,8 @@
 //! Describes a mitigation for users.
 
+use crate::detect::Witness;
 use crate::mitigation::attack::{Outcome, ports_text, target_text, vectors_text};
-use crate::mitigation::record::{Filtered, Mitigation, MitigationPhase, Route, SWITCHES};
+use crate::mitigation::record::{Filtered, Mitigation, MitigationPhase, Route};
 
 const ONLY_SWITCHES: &str =
     "only switches report the flood, so no node has the rules until its own samples show it";
@@ -22,7 +23,7 @@ impl Mitigation {
 
     /// Names what drops a flood that needs no mitigation.
     pub fn dropper_text(&self) -> Option<String> {
-        Some(match self.filtered.as_ref()? {
+        Some(match self.kind.filtered()? {
             Filtered::Rule(rule) => format!("the rule {rule}"),
             Filtered::ClosedPort => "a load balancer's closed port".to_owned(),
         })
@@ -33,7 +34,7 @@ impl Mitigation {
         let name = &self.name;
         let approve = format!("run: kubectl sluice mitigations approve {name}");
         match self.phase {
-            MitigationPhase::AwaitingApproval if self.escalation.is_some() => {
+            MitigationPhase::AwaitingApproval if self.kind.escalation().is_some() => {
                 Some(format!("to have the routers drop it, {approve}"))
             }
             MitigationPhase::AwaitingApproval => Some(format!("to drop it, {approve}")),
@@ -55,7 +56,7 @@ impl Mitigation {
     pub fn summary(&self) -> String {
         let Mitigation { name, dropped, .. } = self;
         let flood = self.flood_text();
-        if let Some(escalation) = &self.escalation {
+        if let Some(escalation) = self.kind.escalation() {
             return self.upstream_summary(&escalation.route, &flood);
         }
         if let Some(pause) = self.node_pause.as_ref().filter(|pause| pause.is_total) {
@@ -72,7 +73,7 @@ impl Mitigation {
                 None if self.is_limit() => format!("Limiting {flood} to {limit}"),
                 None if self.is_overload() => format!("Limiting {flood}"),
                 None if self.is_standby() => {
-                    format!("Dropping {flood}, as armed by {}", self.armed_by.join(", "))
+                    format!("Dropping {flood}, as armed by {}", self.kind.armed_by().join(", "))
                 }
                 None => format!("Dropping {flood}"),
             },
@@ -84,12 +85,9 @@ impl Mitigation {
                     "Detected {flood}; it is not dropped, because the mode is Observe or mitigations are paused"
                 )
             }
-            MitigationPhase::Doubtful if self.limit.is_some() => format!(
+            MitigationPhase::Doubtful if self.is_limit() => format!(
                 "Passing {flood}, which may be real clients; to limit it to {limit}, run: kubectl sluice mitigations approve {name} \
                 (--limit RATE sets a lower limit)"
-            ),
-            MitigationPhase::Doubtful if self.is_limit() => format!(
-                "Passing {flood}, which may be real clients; to limit it to {limit}, run: kubectl sluice mitigations approve {name}"
             ),
             MitigationPhase::Doubtful => format!("Passing {flood}, which may be real clients: {reason}"),
             MitigationPhase::Unmitigated => format!("Cannot drop {flood}: {reason}"),
@@ -107,7 +105,7 @@ impl Mitigation {
 
     /// Describes its limit.
     pub fn limit_text(&self) -> String {
-        let per_second = self.limit.map_or(0, |limit| limit.per_second);
+        let per_second = self.kind.limit().map_or(0, |limit| limit.rate.per_second);
         format!("{per_second} {} per second on each node", self.load())
     }
 
@@ -150,9 +148,9 @@ impl Mitigation {
     fn obstacle_of_filter(&self) -> Option<&str> {
         if !self.is_on_nodes() {
             None
-        } else if let Some(failure) = &self.load_failure {
+        } else if let Some(failure) = self.kind.load_failure() {
             Some(failure)
-        } else if self.sole_witness.as_deref() == Some(SWITCHES) {
+        } else if self.kind.sole_witness() == Some(&Witness::Switches) {
             Some(ONLY_SWITCHES)
         } else if self.is_overridden {
             Some(OVERRIDDEN)

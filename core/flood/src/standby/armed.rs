@@ -1,10 +1,11 @@
 //! Follows one armed rule: its flood, the senders that it must spare, and the moment to end it.
 
+mod kind;
 mod reporting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::ops::Range;
+
 use std::sync::Arc;
 
 use sluice_abi::armed_flags::LISTED_SOURCES;
@@ -15,12 +16,14 @@ use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
 use super::rule::Rule;
 use super::senders::Senders;
-use super::signs::Warning;
+
 use super::trickle::Trickle;
 use super::waiting::SECOND;
 use crate::detect::{CapturedPacket, Interval, MAX_EVIDENCE, Meter, Peak, Rate, Regulars};
 use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
 use crate::tuning::TUNING;
+use kind::Repeater;
+pub use kind::{ArmedKind, Truncated, Truncation};
 
 /// The number of sources that one rule can list.
 pub(crate) const MAX_LISTED: usize = 1_024;
@@ -39,19 +42,6 @@ pub(super) enum Ending {
     Blocked,
 }
 
-/// Which queries the data plane truncates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Truncated {
-    /// A trial, so that a real crowd stays on UDP.
-    Few,
-    /// The trial waits for its sources.
-    None,
-    /// The queries of all sources that have not proved their address.
-    Unknown,
-    /// Resolvers cannot reach the server over TCP. Their first queries get no answer, so that they repeat them.
-    Silenced,
-}
-
 /// The samples that met a rule in one interval.
 pub(super) struct Tested<'a> {
     pub dropped: Vec<NodeSample>,
@@ -60,14 +50,6 @@ pub(super) struct Tested<'a> {
     pub is_flooded: bool,
     pub node: &'a dyn Node,
     pub now: i64,
-}
-
-/// A new source that got in by repeating a truncated query. Forged ones do so only by chance, and once.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Repeater {
-    source: IpAddr,
-    /// Some stub resolvers have no TCP.
-    pub is_stub: bool,
 }
 
 /// The flood's traffic since the last reading of its peak.
@@ -82,31 +64,18 @@ type EndCheck = Box<dyn FnMut(&mut Armed, &Tested) -> Option<Ending> + Send>;
 
 pub struct Armed {
     pub rule: Rule,
+    pub kind: ArmedKind,
     pub spared: BTreeSet<IpAddr>,
-    /// The sources to which a ban applies.
-    pub banned: BTreeSet<IpAddr>,
     /// When the flood began. The sources that the node has served earlier are regulars.
     pub began: i64,
     pub regulars_per_second: u64,
-    /// IP packets of these lengths need no retry.
-    pub passed_lengths: Range<u16>,
-    /// The queries of stub resolvers are not truncated.
-    pub passes_stubs: bool,
-    /// The oldest first.
-    pub(super) repeaters: Vec<Repeater>,
     /// The packets that have passed as stubs, or for their length although the node has ignored them.
     leaked: Meter,
     pub has_trickle: bool,
-    pub truncated: Option<Truncated>,
-    /// The SYNs to the same port need a challenge too.
-    pub needs_challenge: bool,
-    pub(super) warning: Option<Warning>,
     /// Without one, only the trickle shows that the rule is wrong.
     end_check: Option<EndCheck>,
     /// The data plane does not get the rule, because the mode forbids it.
     pub(super) is_proposed: bool,
-    /// Set if the rule enforces a capacity. Its traffic may be clients, so a proposal is only a doubt.
-    pub limit: Option<Limit>,
     /// The leader may have lowered it.
     pub(super) threshold: Rate,
     pattern: Pattern,
@@ -148,23 +117,16 @@ impl Armed {
         let reactions = samples.iter().map(|sample| sample.packet.reaction()).collect();
         Armed {
             rule,
+            kind: ArmedKind::Plain,
             spared: BTreeSet::new(),
             busy: BTreeSet::new(),
             ignored_load: BTreeMap::new(),
-            banned: BTreeSet::new(),
             began,
             regulars_per_second: 0,
-            passed_lengths: 0..0,
-            passes_stubs: false,
-            repeaters: Vec::new(),
             leaked: Meter::default(),
             has_trickle: true,
-            truncated: None,
-            needs_challenge: false,
-            warning: None,
             end_check: None,
             is_proposed: true,
-            limit: None,
             threshold: rate,
             pattern: rule.pattern(Vec::new(), &[], reactions),
             armed_at: now,
@@ -191,7 +153,7 @@ impl Armed {
     /// Returns the rule for a limit, which lasts while it drops anything.
     /// Senders that back off would otherwise end it, and then return at their full rate.
     pub(super) fn of_limit(proposal: &Proposal, limit: Limit, now: i64) -> Armed {
-        let armed = Armed { limit: Some(limit), has_trickle: false, ..Armed::new(proposal, now) };
+        let armed = Armed { kind: ArmedKind::Limit(limit), has_trickle: false, ..Armed::new(proposal, now) };
         armed.ended_by(|armed, tested| {
             if !tested.dropped.is_empty() {
                 armed.flooded_at = tested.now;
@@ -210,14 +172,19 @@ impl Armed {
 
     /// Takes the same rule for a new excess, which may have further sources.
     pub(super) fn renew(&mut self, renewal: Armed, now: i64) {
-        let room = MAX_LISTED.saturating_sub(self.banned.len());
-        self.banned.extend(renewal.banned.into_iter().take(room));
+        match (&mut self.kind, renewal.kind) {
+            (ArmedKind::Ban(sources), ArmedKind::Ban(more)) => {
+                let room = MAX_LISTED.saturating_sub(sources.len());
+                sources.extend(more.into_iter().take(room));
+            }
+            (ArmedKind::Limit(limit), ArmedKind::Limit(proposed)) if self.is_proposed => *limit = proposed,
+            _ => {}
+        }
         self.flooded_at = now;
         // An armed rule measures its flood itself.
         if self.is_proposed {
             self.rate = renewal.rate;
             self.peak.add(self.rate);
-            self.limit = renewal.limit;
         }
     }
 
@@ -226,10 +193,11 @@ impl Armed {
         !self.is_proposed
             && !self.is_trial()
             && self.rule.matches(packet)
-            && (!self.is_ban() || self.banned.contains(&self.rule.listed_prefix(packet.source()).addr()))
+            && (!self.is_ban()
+                || self.kind.banned().contains(&self.rule.listed_prefix(packet.source()).addr()))
     }
 
-    /// Whether the rule applies only to the sources in [`Armed::banned`].
+    /// Whether the rule applies only to listed sources.
     fn is_ban(&self) -> bool {
         self.rule.traffic.description().has(LISTED_SOURCES)
     }
@@ -241,12 +209,12 @@ impl Armed {
 
     /// Whether it is a limit that the node only proposes.
     pub(super) fn is_doubt(&self) -> bool {
-        self.is_proposed && self.limit.is_some()
+        self.is_proposed && self.kind.limit().is_some()
     }
 
     /// Whether it truncates only a few queries, to see whether their sources come back over TCP.
     pub fn is_trial(&self) -> bool {
-        !self.is_proposed && matches!(self.truncated, Some(Truncated::Few | Truncated::None))
+        !self.is_proposed && self.kind.truncation().is_some_and(Truncation::is_trial)
     }
 
     /// Takes a matching sample of a flow that the node does not want yet.
@@ -264,7 +232,7 @@ impl Armed {
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
                 self.dropped.add(packets, length);
                 self.flood.add(packets, length);
-                if self.limit.is_none() {
+                if self.kind.limit().is_none() {
                     let is_accepted = false;
                     self.regulars.add(&sample.packet, packets, is_accepted, &self.pattern);
                 }
@@ -282,17 +250,17 @@ impl Armed {
     /// the flood.
     pub(super) fn add_admitted(&mut self, sample: &NodeSample, is_served: bool, is_new: bool) {
         let source = sample.packet.source();
-        if self.passes_stubs && sample.packet.is_stub_query() {
+        if self.kind.passes_stubs() && sample.packet.is_stub_query() {
             if is_new {
                 self.leaked.add(sample.rate.into(), sample.captured.length);
             }
         } else if is_served {
-            if is_new {
-                self.repeaters.push(Repeater { source, is_stub: sample.packet.is_stub_query() });
+            if is_new && let ArmedKind::Truncation(Truncation { repeaters, .. }) = &mut self.kind {
+                repeaters.push(Repeater { source, is_stub: sample.packet.is_stub_query() });
+                repeaters.drain(..repeaters.len().saturating_sub(MAX_SPARED));
             }
-            self.repeaters.drain(..self.repeaters.len().saturating_sub(MAX_SPARED));
             self.regulars.add(&sample.packet, sample.rate.into(), is_served, &self.pattern);
-        } else if self.passed_lengths.contains(&sample.packet.length) {
+        } else if self.kind.passed_lengths().contains(&sample.packet.length) {
             self.leaked.add(sample.rate.into(), sample.captured.length);
         } else if self.busy.contains(&source) && sample.packet.reaction() != Reaction::Unknown {
             *self.ignored_load.entry(source).or_default() += sample.load(self.threshold);
@@ -341,8 +309,11 @@ impl Armed {
     fn close_leaks(&mut self) {
         let tolerated = self.dropped.rate.max(self.threshold).scaled(TUNING.leak_share);
         if self.leaked.rate.packets_per_second > tolerated.packets_per_second {
-            self.passed_lengths = 0..0;
-            self.passes_stubs = false;
+            match &mut self.kind {
+                ArmedKind::RetryTest { passed_lengths } => *passed_lengths = 0..0,
+                ArmedKind::Truncation(truncation) => truncation.passes_stubs = false,
+                ArmedKind::Plain | ArmedKind::Ban(_) | ArmedKind::Limit(_) => {}
+            }
         }
     }
 

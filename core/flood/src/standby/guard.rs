@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use sluice_plan::Standby;
 
-use super::armed::{Armed, Ending};
+use super::armed::{Armed, ArmedKind, Ending};
 use super::connections::{Connections, Verdict};
 use super::defences::Defences;
 use super::excess::Excesses;
@@ -54,7 +54,7 @@ impl Guard {
         let mut endings = Vec::new();
         for armed in &mut self.armed {
             let mut stays = self.knowledge.allows(&armed.rule);
-            if stays && let Some(limit) = &mut armed.limit {
+            if stays && let ArmedKind::Limit(limit) = &mut armed.kind {
                 stays = limit.adapt(&armed.rule, settings);
             }
             if stays {
@@ -145,7 +145,10 @@ impl Guard {
 
     /// Yields the reasons why recent floods had no defence, and why a defence may drop clients.
     pub fn warnings(&self) -> impl Iterator<Item = Warning> {
-        self.knowledge.signs.warnings().chain(self.armed.iter().filter_map(|armed| armed.warning))
+        self.knowledge
+            .signs
+            .warnings()
+            .chain(self.armed.iter().filter_map(|armed| armed.kind.truncation()?.warning))
     }
 
     /// Judges the samples whose wait is over. Returns the time in which they arrived.
@@ -163,7 +166,12 @@ impl Guard {
     fn follow_rules(&mut self, node: &dyn Node, elapsed_ms: i64, now: i64) {
         let hold_down_ms = i64::try_from(self.knowledge.settings.hold_down_ms).unwrap_or(i64::MAX);
         let data_plane_settings = |armed: &Armed| {
-            (armed.has_trickle, armed.truncated, armed.passed_lengths.clone(), armed.passes_stubs)
+            (
+                armed.has_trickle,
+                armed.kind.truncated(),
+                armed.kind.passed_lengths(),
+                armed.kind.passes_stubs(),
+            )
         };
         let mut endings = Vec::new();
         for armed in &mut self.armed {
@@ -181,11 +189,11 @@ impl Guard {
     fn arm(&mut self, mut armed: Armed, now: i64) -> bool {
         let rule = armed.rule;
         if let Some(existing) = self.armed.iter_mut().find(|existing| existing.rule == rule) {
-            let bans_more = !armed.banned.is_subset(&existing.banned);
+            let bans_more = !armed.kind.banned().is_subset(existing.kind.banned());
             self.has_changed |= !existing.is_proposed && bans_more;
             existing.renew(armed, now);
             existing.is_proposed = !is_enforced(existing, &self.knowledge);
-            return existing.is_proposed || !existing.banned.is_empty();
+            return existing.is_proposed || !existing.kind.banned().is_empty();
         }
         let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
         let room = if rule.is_capacity() { MAX_LIMITS } else { MAX_RULES };
@@ -206,11 +214,11 @@ impl Guard {
         self.has_changed |= needs.has_new_allowances;
         for armed in needs.rules {
             let is_guess = armed
-                .limit
-                .as_ref()
+                .kind
+                .limit()
                 .is_some_and(|limit| matches!(limit.origin, Origin::Automatic | Origin::Proposed));
             let is_truncated = self.armed.iter().any(|other| {
-                other.truncated.is_some()
+                other.kind.truncated().is_some()
                     && !other.is_trial()
                     && other.rule.new_flows() == armed.rule.new_flows()
             });
@@ -226,11 +234,12 @@ impl Guard {
         if !full.is_empty() {
             let mut armed = Armed::new(&proposal, now).ended_by(|_, _| None);
             armed.has_trickle = false;
+            armed.kind = ArmedKind::Ban(BTreeSet::new());
             self.arm(armed, now);
         }
         let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == proposal.rule) else { return };
-        self.has_changed |= armed.banned != full;
-        armed.banned = full;
+        self.has_changed |= *armed.kind.banned() != full;
+        armed.kind = ArmedKind::Ban(full);
         if !armed.is_proposed {
             armed.count_resets(excess.len());
             self.excess_connections.extend(excess);
@@ -289,7 +298,7 @@ impl Guard {
 }
 
 fn is_enforced(armed: &Armed, knowledge: &Knowledge) -> bool {
-    match &armed.limit {
+    match armed.kind.limit() {
         Some(limit) => limit.is_enforced(),
         None => knowledge.enforces(&armed.rule),
     }

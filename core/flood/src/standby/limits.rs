@@ -144,7 +144,7 @@ impl Limits {
 
     /// Ends an interval, and updates the limits among `armed`.
     pub fn tick(&mut self, armed: &mut [Armed], settings: &Standby, elapsed_ms: i64, now: i64) -> Needs {
-        let enforced = armed.iter_mut().filter(|armed| armed.limit.is_some() && !armed.is_proposed);
+        let enforced = armed.iter_mut().filter(|armed| armed.kind.limit().is_some() && !armed.is_proposed);
         let mut enforced: BTreeMap<Rule, &mut Armed> = enforced.map(|armed| (armed.rule, armed)).collect();
         let mut needs = Needs::default();
         self.services.retain(|rule, service| {

@@ -84,7 +84,7 @@ impl Attack {
         self.ledger
             .records()
             .iter()
-            .filter(|record| record.escalation.is_some())
+            .filter(|record| record.kind.escalation().is_some())
             .map(|record| record.phase)
             .collect()
     }

@@ -214,7 +214,9 @@ fn a_new_leader_continues_a_mitigation_unless_the_nodes_have_ended_it() {
     let renewed = &*ledger.records()[0];
     let mut expected = Mitigation { deadline: 220_000, ..Mitigation::clone(&record) };
     // The new leader has seen no packet of it yet.
-    expected.attack.as_mut().unwrap().is_over = true;
+    let attack = expected.attack.as_mut().unwrap();
+    attack.is_over = true;
+    attack.vectors.clone_from(&record.vectors);
     assert_eq!(*renewed, expected);
     assert_eq!(Ledger::restore(stored(), 500_000).records()[0].ended, Some(record.deadline));
 }

@@ -4,7 +4,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde_json::json;
-use sluice_flood::detect::{Capacity, CapturedPacket, Detector, Sample, Sender, Settings, Dropper, FloodKind, PacketGroup, Rate, Tally, Vector};
+use sluice_flood::detect::{
+    Capacity, CapturedPacket, Detector, Dropper, FloodKind, PacketGroup, Rate, Sample, Sender, Settings,
+    Tally, Vector,
+};
 use sluice_flood::mitigation::{Attack, Filtered, Ledger, MitigationPhase, Observation, Outcome};
 use sluice_frames::floods::Flood;
 use sluice_policy::Protection;
@@ -63,7 +66,7 @@ impl Leader {
                 tally.add(group, rate.scaled(tally.seconds));
             }
             self.ledger.measure(&self.protection, tally, &[], self.now);
-            let mined = self.ledger.records().iter().filter(|record| record.filtered.is_none());
+            let mined = self.ledger.records().iter().filter(|record| record.kind.filtered().is_none());
             for name in Vec::from_iter(mined.map(|record| record.name.clone())) {
                 self.ledger.observe(
                     &self.protection,
@@ -154,7 +157,7 @@ fn a_flood_that_a_filter_drops_gets_one_record_without_rules() {
 
     leader.run(10, &[firewall(30_000.0)]);
     let [record] = leader.ledger.records() else { panic!("{:#?}", leader.ledger.records()) };
-    assert_eq!(record.filtered, Some(Filtered::Rule("firewall/_default".to_owned())));
+    assert_eq!(record.kind.filtered(), Some(&Filtered::Rule("firewall/_default".to_owned())));
     assert!(!record.is_on_nodes() && record.known_flood().is_none());
     assert_eq!(leader.shown_phase(), MitigationPhase::Enforced);
     assert_eq!(leader.rates(), [30_000, 0]);
@@ -181,7 +184,8 @@ fn a_sample_of_the_trickle_stands_for_one_passed_packet() {
     let sample = Sample { header: &frame, length: 490, rate: 500, is_trickled: true, ..Sample::default() };
     detector.observe(&Sender { name: "edge".into(), is_switch: false }, &[sample], 0);
     let volumes = detector.take_tally(STEP_MS).volumes.into_iter();
-    let mut packets = Vec::from_iter(volumes.map(|(group, volume)| (group.dropper, volume.packets_per_second as u32)));
+    let mut packets =
+        Vec::from_iter(volumes.map(|(group, volume)| (group.dropper, volume.packets_per_second as u32)));
     packets.sort();
     assert_eq!(packets, [(None, 1), (Some(Dropper::Mitigation), 499)]);
 }

@@ -25,7 +25,7 @@ fn the_nodes_that_arm_one_rule_share_a_record_that_ends_with_the_last() {
         ledger.adopt(&protection, node, &report(SYNS, 3_000, None), 3_000);
     }
     let record = ledger.records()[0].clone();
-    assert_eq!((record.armed_by.join(" "), record.dropped, record.started), ("a b".into(), 2_000, 0));
+    assert_eq!((record.kind.armed_by().join(" "), record.dropped, record.started), ("a b".into(), 2_000, 0));
     assert!(record.vector() == "syn-challenge" && !record.is_on_nodes());
     for (node, now, expected) in [("a", 7_000, Enforced), ("b", 8_000, Expired)] {
         ledger.adopt(&protection, node, &report(SYNS, now, Some(0)), now.into());

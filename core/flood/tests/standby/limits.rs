@@ -71,7 +71,7 @@ impl Site {
 
     fn limits(&self) -> Vec<(Traffic, u32)> {
         let rules = self.world.guard.rules();
-        rules.map(|armed| (armed.rule.traffic, armed.limit.as_ref().unwrap().rate.per_second)).collect()
+        rules.map(|armed| (armed.rule.traffic, armed.kind.limit().unwrap().rate.per_second)).collect()
     }
 
     fn only_record(&self) -> &Mitigation {
@@ -107,7 +107,7 @@ fn by_default_the_node_only_proposes_the_limit_and_names_the_heaviest_sources() 
     let heaviest = record.breakdown.heaviest[0];
     assert_eq!((heaviest.prefix.to_string(), heaviest.per_second), ("198.0.0.0/32".to_owned(), 20_000));
     assert!((3_000..3_200).contains(&record.breakdown.equal_share.unwrap()), "{:?}", record.breakdown);
-    let proposed = record.limit.unwrap().per_second;
+    let proposed = record.kind.limit().unwrap().rate.per_second;
     site.decide(true);
     assert_eq!(site.limits(), [(NEW_FLOWS, proposed)]);
 }
@@ -302,7 +302,7 @@ fn backends_share_a_capacity_only_while_they_exceed_it_together() {
         }
         let limits = nodes
             .each_ref()
-            .map(|node| node.guard.rules().next().map(|armed| armed.limit.as_ref().unwrap().rate.per_second));
+            .map(|node| node.guard.rules().next().map(|armed| armed.kind.limit().unwrap().rate.per_second));
         assert_eq!(limits, expected, "{rates:?}");
     }
 }
@@ -327,7 +327,7 @@ fn only_a_steady_overload_starts_a_limit_without_its_burst() {
             site.world.run(&[Stream { per_second, ..ASKING_BOTS }], on_ms);
             site.world.run(&[], off_ms);
         }
-        let limit = site.world.guard.rules().next().unwrap().limit.clone().unwrap();
+        let limit = site.world.guard.rules().next().unwrap().kind.limit().cloned().unwrap();
         assert_eq!(limit.starts_exhausted, starts_exhausted, "{per_second} for {on_ms} ms");
     }
 }
@@ -354,7 +354,7 @@ fn ranks_apply_only_while_new_sources_use_up_the_limit() {
         let mut site = Site::new(automatic());
         site.run(&[VISITORS, Stream { sources, ..CONNECTING_BOTS }], 3_000);
         let armed = site.world.guard.rules().next().unwrap();
-        assert_eq!(armed.limit.as_ref().unwrap().uses_ranks, uses_ranks);
+        assert_eq!(armed.kind.limit().unwrap().uses_ranks, uses_ranks);
     }
 }
 
@@ -369,7 +369,7 @@ fn an_approval_can_state_a_lower_limit_and_change_it_again() {
             assert_eq!(site.ledger.approve_limit(&name, per_second), Ok(Enforced));
             site.run(&[VISITORS, CONNECTING_BOTS, dropped(CONNECTING_BOTS)], 6_000);
             assert_eq!(site.limits(), [(NEW_FLOWS, per_second)]);
-            assert_eq!(site.only_record().limit.unwrap().per_second, per_second);
+            assert_eq!(site.only_record().kind.limit().unwrap().rate.per_second, per_second);
         }
         let error = site.ledger.approve_limit(&name, 9_000).unwrap_err();
         assert!(error.to_string().contains("state a higher capacity"), "{error}");

@@ -132,7 +132,7 @@ fn the_answers_stop_if_resolvers_repeat_over_udp_and_none_has_used_tcp() {
     let run = |world: &mut World, clients, has_tcp| {
         world.facts.has_dns_over_tcp_clients = has_tcp;
         world.run(&[QUERIES, clients], 6_000);
-        world.guard.rules().next().unwrap().truncated
+        world.guard.rules().next().unwrap().kind.truncated()
     };
     let mut world = name_server();
     world.run(&[QUERIES], 2_000).unwrap();
@@ -166,9 +166,9 @@ fn stubs_pass_until_the_flood_imitates_them() {
     let header = |number| sluice_frames::patched((QUERIES.header)(number), 10, &[0]);
     let mut world = name_server();
     world.run(&[Stream { header, ..QUERIES }], 1_000);
-    assert!(world.guard.rules().next().unwrap().passes_stubs);
+    assert!(world.guard.rules().next().unwrap().kind.passes_stubs());
     world.run(&[Stream { is_admitted: true, ..QUERIES }], 1_000);
-    assert!(!world.guard.rules().next().unwrap().passes_stubs);
+    assert!(!world.guard.rules().next().unwrap().kind.passes_stubs());
 }
 
 #[test]
@@ -206,9 +206,9 @@ fn junk_of_other_lengths_gets_a_rule_that_spares_the_usual_ones_until_it_copies_
     let mut world = game_server();
     world.facts.silence = Some(0);
     world.run(&[Stream { header: |_| udp_of(50_000, 7777, 900), ..DATAGRAMS }], 1_000);
-    assert_eq!(world.guard.rules().next().unwrap().passed_lengths, 128..129);
+    assert_eq!(world.guard.rules().next().unwrap().kind.passed_lengths(), 128..129);
     world.run(&[DATAGRAMS], 700);
-    assert!(world.guard.rules().next().unwrap().passed_lengths.is_empty());
+    assert!(world.guard.rules().next().unwrap().kind.passed_lengths().is_empty());
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn senders_that_were_answered_once_are_banned_unless_they_stream_or_the_server_h
         world.run(&[Stream { header, ..PLAYERS }], 500);
         world.facts.silence = has_stalled.then_some(0);
         world.run(&[Stream { header, sources: 30, treatment: Treatment::Wanted, ..DATAGRAMS }], 2_000);
-        assert_eq!(world.guard.rules().map(|armed| armed.banned.len()).sum::<usize>(), banned);
+        assert_eq!(world.guard.rules().map(|armed| armed.kind.banned().len()).sum::<usize>(), banned);
     }
 }
 
@@ -251,7 +251,7 @@ fn the_offices_behind_an_overloaded_server_are_not_banned() {
     for (streams, banned) in [(&[answered, kept][..], 0), (&[kept], 10)] {
         let mut world = game_server();
         world.run(streams, 8_000);
-        assert_eq!(world.guard.rules().map(|armed| armed.banned.len()).sum::<usize>(), banned);
+        assert_eq!(world.guard.rules().map(|armed| armed.kind.banned().len()).sum::<usize>(), banned);
     }
 }
 
@@ -276,7 +276,7 @@ fn the_last_few_bots_join_a_ban() {
     // The first bot's excess must not trip the next check.
     world.run(&[], 1_000);
     world.run(&[Stream { sources: 3, per_second: THRESHOLD / 6, ..bots }], 4_000);
-    assert_eq!(world.guard.rules().map(|armed| armed.banned.len()).sum::<usize>(), 3);
+    assert_eq!(world.guard.rules().map(|armed| armed.kind.banned().len()).sum::<usize>(), 3);
 }
 
 #[test]

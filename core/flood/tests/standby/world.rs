@@ -243,11 +243,12 @@ impl World {
             armed.matches(&packet)
                 && !self.is_left_out(armed, &packet)
                 && !armed.spared.contains(&packet.source())
-                && !armed.passed_lengths.contains(&(captured.length as u16 - 14))
+                && !armed.kind.passed_lengths().contains(&(captured.length as u16 - 14))
         });
         let is_slow = self.guard.rules().any(|armed| matches!(armed.rule.traffic, Traffic::Junk { .. }));
         let is_due = if is_slow { position == 0 && self.now % 100 == 0 } else { position < 3 };
-        let is_probe = is_due && self.guard.rules().any(|armed| armed.truncated == Some(Truncated::Few));
+        let is_probe =
+            is_due && self.guard.rules().any(|armed| armed.kind.truncated() == Some(Truncated::Few));
         let treatment = match stream.treatment {
             treatment if stream.is_admitted => treatment,
             Treatment::Passed if is_probe => Treatment::DroppedByStandby,

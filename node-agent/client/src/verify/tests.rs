@@ -114,33 +114,33 @@ fn policies_need_a_signature_of_their_own() {
         verify(&v1::Update { policies, ..plain.clone() }, &held(at(1, 5)))
     };
     assert_eq!(verified(b"policy", &signature).unwrap().policies.unwrap(), ["policy"]);
-    assert_eq!(verified(b"altered", &signature).unwrap_err().reason(), "BadSignature");
-    assert_eq!(verified(b"policy", &plain.signature).unwrap_err().reason(), "BadSignature");
+    assert_eq!(verified(b"altered", &signature).unwrap_err().reason(), Reason::BadSignature);
+    assert_eq!(verified(b"policy", &plain.signature).unwrap_err().reason(), Reason::BadSignature);
 }
 
 #[test]
 fn update_without_a_valid_signature_is_rejected() {
     let refused = |update: &v1::Update| verify(update, &held(at(1, 5))).expect_err("refused").reason();
     let good = update(at(1, 6));
-    assert_eq!(refused(&v1::Update { signature: Vec::new(), ..good.clone() }), "Unsigned");
-    assert_eq!(refused(&signed(&SIGNER, "edge-2", good.clone())), "BadSignature");
+    assert_eq!(refused(&v1::Update { signature: Vec::new(), ..good.clone() }), Reason::Unsigned);
+    assert_eq!(refused(&signed(&SIGNER, "edge-2", good.clone())), Reason::BadSignature);
     for altered in [
         v1::Update { epoch: Some(at(1, 7).into()), ..good.clone() },
         v1::Update { fleet_hash: held(at(1, 5)).fleet_hash().0.to_vec(), ..good.clone() },
         v1::Update { signature: vec![0; 64], ..good.clone() },
         v1::Update { signature: vec![1; 3], ..good.clone() },
     ] {
-        assert_eq!(refused(&altered), "BadSignature");
+        assert_eq!(refused(&altered), Reason::BadSignature);
     }
-    assert_eq!(refused(&v1::Update { cluster_id: "b".into(), ..good.clone() }), "ForeignSigner");
+    assert_eq!(refused(&v1::Update { cluster_id: "b".into(), ..good.clone() }), Reason::ForeignSigner);
 }
 
 #[test]
 fn signer_must_be_issued_by_the_ca_for_this_store() {
     let reason = |update: &v1::Update| verify(update, &held(at(1, 5))).expect_err("refused").reason();
     let (stranger, _) = CertificateAuthority::generate(*NOW).expect("an authority");
-    assert_eq!(reason(&signed(&signer(&stranger, "a"), NODE, update(at(1, 6)))), "ForeignSigner");
-    assert_eq!(reason(&signed(&signer(&AUTHORITY, "b"), NODE, update(at(1, 6)))), "ForeignSigner");
+    assert_eq!(reason(&signed(&signer(&stranger, "a"), NODE, update(at(1, 6)))), Reason::ForeignSigner);
+    assert_eq!(reason(&signed(&signer(&AUTHORITY, "b"), NODE, update(at(1, 6)))), Reason::ForeignSigner);
     let node = NodeName::parse("a").expect("a name");
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
     let request = rcgen::CertificateParams::default().serialize_request(&key).expect("a request");
@@ -148,7 +148,11 @@ fn signer_must_be_issued_by_the_ca_for_this_store() {
         .sign_node(request.der(), &node, 0, *NOW, CertificateAuthority::NODE_VALIDITY)
         .expect("a certificate");
     let posing = Signer::new(key.serialize_der(), of_node.chain[0].clone()).expect("a pair");
-    assert_eq!(reason(&signed(&posing, NODE, update(at(1, 6)))), "ForeignSigner", "a node is no signer");
+    assert_eq!(
+        reason(&signed(&posing, NODE, update(at(1, 6)))),
+        Reason::ForeignSigner,
+        "a node is no signer"
+    );
 }
 
 #[test]
@@ -160,10 +164,13 @@ fn old_and_new_signing_keys_overlap() {
     assert!(verify_at(half, &by_next, &held(at(1, 6))).is_ok());
     let late = *NOW + CertificateAuthority::SIGNER_VALIDITY + Duration::from_secs(1);
     let refusal = verify_at(late, &update(at(1, 6)), &held(at(1, 5))).expect_err("over");
-    assert_eq!(refusal.reason(), "SignerExpired");
+    assert_eq!(refusal.reason(), Reason::SignerExpired);
     assert!(verify_at(late, &by_next, &held(at(1, 6))).is_ok());
     let early = *NOW - Duration::from_secs(3600);
-    assert_eq!(verify_at(early, &by_next, &held(at(1, 6))).expect_err("early").reason(), "SignerExpired");
+    assert_eq!(
+        verify_at(early, &by_next, &held(at(1, 6))).expect_err("early").reason(),
+        Reason::SignerExpired
+    );
 }
 
 #[test]
@@ -182,7 +189,7 @@ fn another_store_needs_a_higher_incarnation() {
     let signer = signer(&AUTHORITY, "b");
     let other = |epoch| signed(&signer, NODE, v1::Update { cluster_id: "b".into(), ..update(epoch) });
     let refusal = verify(&other(at(1, 900)), &held(at(1, 5))).expect_err("another store");
-    assert_eq!(refusal.reason(), "OtherStore");
+    assert_eq!(refusal.reason(), Reason::OtherStore);
     assert!(verify(&other(at(2, 1)), &held(at(1, 5))).is_ok());
 }
 
@@ -223,7 +230,7 @@ fn plan_in_an_unknown_schema_is_rejected() {
         "bytes that are good in one are not in another"
     );
     let refusal = verify(&signed(&SIGNER, NODE, later), &held(at(1, 5))).expect_err("it would be misread");
-    assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { actual: 5 }, "UnknownSchema"));
+    assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { actual: 5 }, Reason::UnknownSchema));
     assert!(refusal.to_string().contains("has encoding 5, but this agent reads 4, 3, 2:"), "{refusal}");
 }
 

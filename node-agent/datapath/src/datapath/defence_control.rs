@@ -1,9 +1,9 @@
 //! Holds the handle of the standby defences, their warnings, and whether a user has paused automatic dropping on this node.
 
 use sluice_plan::NodePlan;
+use sluice_problem::{Problem, Reason};
 
 use crate::defences::DefenceHandle;
-use crate::error::{Problem, reason};
 use crate::outcome::PolicyOutcome;
 use crate::select::{Exclusion, Selection};
 use crate::tap::Tap;
@@ -67,5 +67,5 @@ impl DefenceControl {
 
 fn paused() -> Problem {
     let detail = "automatic dropping is paused on this node: run `sluice-agent resume` there".to_owned();
-    Problem::new(reason::PAUSED, detail)
+    Problem::new(Reason::Paused, detail)
 }

@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use sluice_plan::{FilterPart, Hook, NodePlan};
+use sluice_problem::{Problem, Reason};
 
 use super::active_plan::ActivePlan;
 use super::attachments::Attachments;
@@ -20,7 +21,7 @@ use super::flow_recording::{
 use super::interfaces::{interface_exists, name_of};
 use crate::balancer::Site;
 use crate::egress_hook::{Damage, has_other_program};
-use crate::error::{Problem, Result, reason};
+use crate::error::Result;
 use crate::flow_recorders::FlowRecorders;
 use crate::flow_recorders::open_connections::Connection;
 use crate::mss_clamp::{MssClamp, Needs};
@@ -90,7 +91,7 @@ impl EgressPrograms {
             let balancers = &active.plan().balancers.parts;
             for (part, outcome) in balancers.iter().rev().zip(policies.iter_mut().rev()) {
                 if needs.includes(part) {
-                    outcome.notes.push(Problem::new(reason::NO_EGRESS_PROGRAM, detail.clone()));
+                    outcome.notes.push(Problem::new(Reason::NoEgressProgram, detail.clone()));
                 }
             }
         }
@@ -206,5 +207,5 @@ fn failed_audit(name: &str, cause: &str) -> Problem {
         "interface {name}: cannot verify the recorded flows ({cause}), so this node skips mitigation rules that depend on \
          flows, a filter's `connection` and banFor may be wrong, and allowEstablished may miss replies; `bpftool net show dev {name}` lists the programs"
     );
-    Problem::new(reason::NO_FLOW_EVIDENCE, detail)
+    Problem::new(Reason::NoFlowEvidence, detail)
 }

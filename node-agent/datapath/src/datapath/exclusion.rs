@@ -4,14 +4,13 @@
 //! would stop enforcing it: the interface keeps its previous program instead.
 
 use sluice_plan::{AttachMode, FilterPart, Hook, NodePlan};
+use sluice_problem::{Problem, Reason};
 
 use super::attachments::Attachments;
 use crate::bpf::LinkMode;
-use crate::error::{Error, Problem, Result, reason};
+use crate::error::{Error, Result};
 use crate::load::vlan_metadata;
-use crate::select::{
-    Exclusion, InterfaceRejection, LocalInterface, Selection, lost_stand_in, matches_on_tags, selects,
-};
+use crate::select::{Exclusion, LocalInterface, Selection, lost_stand_in, matches_on_tags, selects};
 
 /// The filters that the node enforces before the next plan.
 #[derive(Clone, Copy)]
@@ -65,17 +64,17 @@ pub fn handle_stripped_tags(enforcement: Enforcement<'_>, plan: &NodePlan, selec
 
     for filter in filters {
         let part = &plan.filters.parts[filter];
-        let reason = reason::VLAN_TAGS_STRIPPED.to_owned();
+
         let detail = format!(
             "VLAN tags are removed before XDP sees the frame, and XdpFilter/{} matches on them: {fix}, or use \
              attach.hook TcIngress",
             part.policy.name
         );
+        let problem = Problem::new(Reason::VlanTagsStripped, detail);
         if enforcement.is_active(selection, part) {
-            selection.interface.rejection.get_or_insert(InterfaceRejection { reason, detail });
+            selection.interface.rejection.get_or_insert(problem);
         } else {
-            let error =
-                Error::InterfaceRefused { interface: selection.interface.name.clone(), reason, detail };
+            let error = Error::InterfaceRefused { interface: selection.interface.name.clone(), problem };
             selection.exclude(plan, Exclusion { filter, problem: Problem::from(&error) });
         }
     }
@@ -97,9 +96,8 @@ pub fn keep_stand_ins(
              that edit, or free the hook",
             interface.name, policy.name
         );
-        let problem =
-            Problem { policy: Some(policy.uid.clone()), ..Problem::new(reason::ATTACH_REFUSED, detail) };
-        return Err(Error::FilterRejected { problem });
+        let problem = Problem::new(Reason::AttachRefused, detail);
+        return Err(Error::FilterRejected { uid: policy.uid.clone(), problem });
     }
     Ok(())
 }

@@ -7,9 +7,9 @@
 use sluice_abi::FIRST_TRANSLATED_PORT;
 use sluice_abi::entry_flags::{CONNECTION, NEEDS_FLOW};
 use sluice_plan::{FilterPart, Hook, NodePlan, PolicyRef};
+use sluice_problem::{Problem, Reason};
 
 use super::flow_recording::{matches_connection, matches_flows, parts_reading_flows, parts_with};
-use crate::error::{Problem, reason};
 use crate::load::entries;
 use crate::outcome::PolicyOutcome;
 use crate::select::{Exclusion, Selection};
@@ -95,7 +95,7 @@ impl Evidence {
             "interface {interface}: another eBPF program at tc egress may translate ports, so {field} ignores the local \
              port; {effect}, but cannot open a TCP connection"
         );
-        warnings.push(Problem::new(reason::COARSE_FLOW_MATCHING, detail));
+        warnings.push(Problem::new(Reason::CoarseFlowMatching, detail));
         warnings
     }
 }

@@ -12,7 +12,7 @@ use super::attachments::Attachments;
 use super::loaded_program::LoadedProgram;
 use super::programs::Programs;
 use crate::capture::Capture;
-use crate::error::{Problem, Result};
+use crate::error::Result;
 use crate::load::LoadSpec;
 use crate::select::LocalInterface;
 use crate::slots::SlotTable;
@@ -93,7 +93,7 @@ impl Observers {
             Ok(program) => Some(program),
             Err(error) => {
                 tracing::warn!(%error, interface, "cannot capture packets");
-                capture.update_coverage(|coverage| coverage.problem = Some(Problem::from(&error).detail));
+                capture.update_coverage(|coverage| coverage.problem = Some(error.to_string()));
                 None
             }
         }

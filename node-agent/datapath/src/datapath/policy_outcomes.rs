@@ -1,11 +1,12 @@
 //! Derives the outcome of each policy from the outcomes of its interfaces.
 
 use sluice_plan::{BalancerPart, FilterPart, Hook, Interfaces, NodePlan};
+use sluice_problem::{Problem, Reason};
 
 use super::attachments::Attachments;
 use super::staged::Staged;
 use crate::balancer::Site;
-use crate::error::{Problem, Result, reason};
+use crate::error::Result;
 use crate::marks::filter_marks;
 use crate::outcome::{InterfaceOutcome, PolicyOutcome};
 use crate::select::{Conflict, Selection, filters_needing_incoming_flows, has_optional_xdp_parts, missing};
@@ -138,6 +139,6 @@ fn conflict_outcome(conflict: &Conflict) -> InterfaceOutcome {
 
 fn tc_fallback(plan: &NodePlan, filter: usize, cause: &Problem) -> Problem {
     let lacking = if has_optional_xdp_parts(plan, filter) { ", without Challenge and banFor" } else { "" };
-    let detail = format!("the filter runs at TcIngress{lacking}, because {}", cause.detail);
-    Problem::new(reason::TC_FALLBACK, detail)
+    let detail = format!("the filter runs at TcIngress{lacking}, because {}", cause.message);
+    Problem::new(Reason::TcFallback, detail)
 }

@@ -12,7 +12,7 @@ use super::loaded_program::{LoadedProgram, code_hash};
 use super::programs::LoadRequest;
 use super::staged::Staged;
 use crate::counter_names::CounterNames;
-use crate::error::{Error, Problem, Result};
+use crate::error::{Error, Result};
 use crate::load::{ImageNeeds, LoadSpec};
 use crate::select::{Exclusion, LocalInterface, Selection, Variant, select};
 use crate::slots::{SlotKey, SlotTable};
@@ -95,8 +95,10 @@ impl Datapath {
 
             let filter = &staged.plan.filters.parts[exclusion.filter];
             if self.enforcement().is_active(selection, filter) {
-                let policy = Some(filter.policy.uid.clone());
-                return Err(Error::FilterRejected { problem: Problem { policy, ..exclusion.problem } });
+                return Err(Error::FilterRejected {
+                    uid: filter.policy.uid.clone(),
+                    problem: exclusion.problem,
+                });
             }
             staged.rejected.insert(selection.variant, exclusion.clone());
             selection.exclude(&staged.plan, exclusion);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sluice_abi::SharedMap;
 use sluice_plan::{Hook, Standby, StandbyDefence};
+use sluice_problem::Problem;
 
 use super::Datapath;
 use super::active_plan::ActivePlan;
@@ -14,7 +15,7 @@ use super::traffic_check::{self, CheckRules};
 use crate::armed::{ArmedMaps, KernelRule};
 use crate::bans::BanTable;
 use crate::defences::{DefenceHandle, DefenceView, Protection};
-use crate::error::{Context, Problem, Result};
+use crate::error::{Context, Result};
 use crate::load::node_config;
 use crate::proofs::Proofs;
 use crate::replies::ReplyLimits;

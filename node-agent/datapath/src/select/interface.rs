@@ -4,6 +4,7 @@ use std::ffi::CString;
 use std::net::IpAddr;
 
 use sluice_plan::Interfaces;
+use sluice_problem::Problem;
 
 use crate::preflight;
 
@@ -56,7 +57,7 @@ pub struct LocalInterface {
     /// The first native XDP program, or the removal of the last, may interrupt the link.
     pub resets_link: bool,
     /// Set if a NIC setting makes the interface unsuitable for XDP.
-    pub rejection: Option<InterfaceRejection>,
+    pub rejection: Option<Problem>,
 }
 
 impl LocalInterface {
@@ -83,14 +84,6 @@ impl LocalInterface {
     fn primary_names(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(&self.former_names)
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InterfaceRejection {
-    /// The reason for the status condition.
-    pub reason: String,
-    /// The message, including the command that fixes the problem.
-    pub detail: String,
 }
 
 pub fn selects(wanted: &Interfaces, interface: &LocalInterface) -> bool {

@@ -4,8 +4,9 @@ use std::assert_matches;
 use std::os::unix::fs::MetadataExt;
 
 use sluice_abi::MAX_STRAIGHT;
-use sluice_datapath::{Drift, Error, InterfaceRejection, LinkMode, LocalInterface, attached};
+use sluice_datapath::{Drift, Error, LinkMode, LocalInterface, attached};
 use sluice_plan::AttachMode;
+use sluice_problem::{Problem, Reason};
 
 use crate::plans::{compile, drop_port, drop_ports, filter, with_attach};
 use crate::traffic::{passes, udp};
@@ -73,14 +74,14 @@ fn without_driver_support_native_fails_and_auto_falls_back() {
         let plan = drop_ports(&["br0"], &[7]);
 
         let native = datapath.apply(&with_attach(plan.clone(), AttachMode::Native), &bridge).unwrap();
-        assert_eq!(native.policies[0].problems[0].reason, "AttachRefused");
+        assert_eq!(native.policies[0].problems[0].reason, Reason::AttachRefused);
         assert_eq!(attached(bridge[0].ifindex).unwrap(), None);
 
         let auto = datapath.apply(&plan, &bridge).unwrap();
         assert!(auto.policies[0].problems.is_empty());
         let note = &auto.policies[0].notes[0];
-        assert_eq!(note.reason, "GenericFallback");
-        assert!(note.detail.contains("br0") && note.detail.contains("no native XDP"), "{}", note.detail);
+        assert_eq!(note.reason, Reason::GenericFallback);
+        assert!(note.message.contains("br0") && note.message.contains("no native XDP"), "{}", note.message);
     });
 }
 
@@ -107,8 +108,8 @@ fn a_rejected_attach_reports_the_drivers_own_reason() {
         let plan = with_attach(drop_ports(&["eth0"], &[7]), AttachMode::Native);
         let applied = world.open().apply(&plan, &eth).unwrap();
         let problem = &applied.policies[0].problems[0];
-        assert_eq!(problem.reason, "NoTxQueues");
-        assert!(problem.detail.contains("rx queues not less than peer tx queues"), "{}", problem.detail);
+        assert_eq!(problem.reason, Reason::NoTxQueues);
+        assert!(problem.message.contains("rx queues not less than peer tx queues"), "{}", problem.message);
         assert_eq!(attached(eth[0].ifindex).unwrap(), None);
     });
 }
@@ -128,7 +129,7 @@ fn a_rejected_mode_is_not_retried_until_the_mtu_changes() {
             pins.next().unwrap().unwrap().metadata().unwrap().ino()
         };
         let refused = datapath.apply(&plan(AttachMode::Native), &bridge).unwrap();
-        assert_eq!(refused.policies[0].problems[0].reason, "AttachRefused");
+        assert_eq!(refused.policies[0].problems[0].reason, Reason::AttachRefused);
         let before = pin();
         let again = datapath.interfaces_changed(&bridge).unwrap().expect("a plan is active");
         assert_eq!((again.interfaces, pin()), (refused.interfaces, before));
@@ -146,8 +147,8 @@ fn a_missing_interface_is_reported_and_does_not_block_others() {
         let plan = drop_ports(&["eth0", "eth9"], &[7]);
         let applied = datapath.apply(&plan, &eth).unwrap();
         let policy = &applied.policies[0];
-        assert_eq!(policy.problems[0].reason, "InterfaceMissing");
-        assert!(policy.problems[0].detail.contains("eth9"));
+        assert_eq!(policy.problems[0].reason, Reason::InterfaceMissing);
+        assert!(policy.problems[0].message.contains("eth9"));
         assert_eq!(policy.interfaces.len(), 1);
         assert_eq!(policy.interfaces[0].name, "eth0");
 
@@ -241,17 +242,15 @@ fn a_renamed_interface_is_selected_by_its_new_name() {
 #[test]
 fn an_unsuitable_nic_is_rejected_with_the_preflight_message() {
     world::run(|world| {
-        let refusal = InterfaceRejection {
-            reason: "LroOn".into(),
-            detail: "turn it off: ethtool -K eth0 lro off".into(),
-        };
+        let refusal =
+            Problem { reason: Reason::LroOn, message: "turn it off: ethtool -K eth0 lro off".into() };
         let eth = [LocalInterface { rejection: Some(refusal), ..world.veth("eth0") }];
         // Mode Auto would fall back to tc.
         let plan = with_attach(drop_ports(&["eth0"], &[7]), AttachMode::Native);
         let applied = world.open().apply(&plan, &eth).unwrap();
         let problem = &applied.policies[0].problems[0];
-        assert_eq!(problem.reason, "LroOn");
-        assert!(problem.detail.contains("ethtool -K eth0 lro off"));
+        assert_eq!(problem.reason, Reason::LroOn);
+        assert!(problem.message.contains("ethtool -K eth0 lro off"));
         assert_eq!(attached(eth[0].ifindex).unwrap(), None);
     });
 }

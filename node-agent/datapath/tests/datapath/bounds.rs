@@ -1,6 +1,7 @@
 //! Tests the agent's limits on program size.
 
-use sluice_datapath::{ProgramLimits, reason};
+use sluice_datapath::ProgramLimits;
+use sluice_problem::Reason;
 
 use crate::plans::{compile, drop_port, drop_ports, drop_source, filter};
 use crate::traffic::{Wire, udp};
@@ -26,7 +27,7 @@ fn an_oversized_program_is_rejected_before_it_is_attached() {
         ] {
             datapath = datapath.with_program_bounds(bounds);
             let error = datapath.apply(&large, &eth).expect_err("a larger program");
-            assert_eq!(error.reason(), reason::PROGRAM_TOO_LARGE);
+            assert_eq!(error.reason(), Reason::ProgramTooLarge);
             let message = error.to_string();
             assert!(
                 message.contains(what) && message.contains(&format!("the agent's limit is {limit}:")),

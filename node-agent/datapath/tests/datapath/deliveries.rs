@@ -7,6 +7,7 @@ use sluice_balance::forwarding::{Detour, Detours};
 use sluice_datapath::{Datapath, LocalInterface};
 use sluice_plan::{Drain, HealthCheck, NodePlan};
 use sluice_policy::{Backend, VipPort};
+use sluice_problem::Reason;
 use sluice_testkit::process::run;
 
 use crate::balancer::{BACKEND, VIP, balancer, plan_of};
@@ -170,9 +171,9 @@ fn a_removed_egress_program_is_attached_again_or_reported() {
         tc("qdisc add dev eth0 ingress");
         let applied = datapath.apply(&plan, &eth).unwrap();
         let [note] = &applied.policies.last().unwrap().notes[..] else { panic!("{applied:?}") };
-        assert_eq!(note.reason, "NoEgressProgram");
+        assert_eq!(note.reason, Reason::NoEgressProgram);
         assert!(
-            note.detail.contains("interface eth0: ") && note.detail.contains("ingress qdisc"),
+            note.message.contains("interface eth0: ") && note.message.contains("ingress qdisc"),
             "{note:?}"
         );
         // The flow recorder has failed too, which changes the program once.

@@ -1,9 +1,10 @@
 //! A filter that cannot run on an interface does not block the other policies.
 #![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
-use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramLimits, attached, reason};
+use sluice_datapath::{Applied, Datapath, LocalInterface, ProgramLimits, attached};
 use sluice_plan::{AttachMode, NodePlan};
 use sluice_policy::{Action, ExtensionHeader, Filter, Hook, Match};
+use sluice_problem::{Problem, Reason};
 
 use crate::plans::{compile, drop_port, filter, rule, with_attach};
 use crate::traffic::{passes, udp};
@@ -69,8 +70,8 @@ fn a_new_vlan_filter_is_rejected_alone_on_a_nic_that_strips_tags() {
         let mut datapath = world.open();
         let applied = datapath.apply(&plan(7), &stripping(&eth0)).unwrap();
         let [problem] = problems(&applied, "tags") else { panic!("{applied:?}") };
-        assert_eq!(problem.reason, reason::VLAN_TAGS_STRIPPED);
-        assert!(problem.detail.contains("XdpFilter/tags matches on them: run the fix"), "{problem:?}");
+        assert_eq!(problem.reason, Reason::VlanTagsStripped);
+        assert!(problem.message.contains("XdpFilter/tags matches on them: run the fix"), "{problem:?}");
         assert_eq!((problems(&applied, "plain"), dropped_ports()), (&[][..], vec![7]));
 
         let state = datapath.state().clone();
@@ -97,7 +98,7 @@ fn an_active_filter_stays_enforced_when_it_gains_a_vlan_rule() {
         let mut datapath = world.open();
         datapath.apply(&native(&[dropping("tags", 7)]), &eth).unwrap();
         let applied = datapath.apply(&native(&[dropping_also("tags", 8, guests())]), &eth).unwrap();
-        assert_eq!(problems(&applied, "tags")[0].reason, reason::VLAN_TAGS_STRIPPED);
+        assert_eq!(problems(&applied, "tags")[0].reason, Reason::VlanTagsStripped);
         assert_eq!(dropped_ports(), [7]);
     });
 }
@@ -128,8 +129,8 @@ fn a_new_filter_that_cannot_be_loaded_is_named_and_left_out() {
         let mut datapath = too_small_for(&compile(&filters[..2]), world, &eth);
         let applied = datapath.apply(&plan, &eth).unwrap();
         let [problem] = problems(&applied, "b") else { panic!("{applied:?}") };
-        assert_eq!(problem.reason, reason::PROGRAM_TOO_LARGE);
-        assert!(problem.detail.starts_with("XdpFilter/b: "), "{problem:?}");
+        assert_eq!(problem.reason, Reason::ProgramTooLarge);
+        assert!(problem.message.starts_with("XdpFilter/b: "), "{problem:?}");
         assert!(problems(&applied, "a").is_empty() && problems(&applied, "c").is_empty(), "{applied:?}");
         assert_eq!(dropped_ports(), [7, 9]);
 
@@ -169,6 +170,6 @@ fn a_vlan_filter_runs_where_the_driver_offers_the_tag_as_metadata() {
         assert_eq!(datapath.adopt(&plan, &eth).unwrap().loaded, 0);
 
         let generic = datapath.apply(&with_attach(plan, AttachMode::Generic), &eth).unwrap();
-        assert_eq!(problems(&generic, "tags")[0].reason, reason::VLAN_TAGS_STRIPPED);
+        assert_eq!(problems(&generic, "tags")[0].reason, Reason::VlanTagsStripped);
     });
 }

@@ -15,6 +15,7 @@ use sluice_abi::{Reaction, TRICKLE_PER_SECOND};
 use sluice_datapath::{Datapath, Drift, LocalInterface};
 use sluice_plan::NodePlan;
 use sluice_policy::{Filter, Hook};
+use sluice_problem::Reason;
 
 use crate::chain::{PASS, attach_other};
 use crate::plans::{compile, drop_port, filter, mitigation, protection};
@@ -175,7 +176,10 @@ fn without_a_recorder_the_protection_warns_and_its_samples_have_no_flow() {
         world::command("tc", &["qdisc", "add", "dev", "eth0", "ingress"]);
         let applied = datapath.apply(&compile(&[protection(&["eth0"])]), &eth).unwrap();
         let [note] = &applied.policies[0].notes[..] else { panic!("{applied:?}") };
-        assert!(note.reason == "NoFlowEvidence" && note.detail.contains("an ingress qdisc"), "{note:?}");
+        assert!(
+            note.reason == Reason::NoFlowEvidence && note.message.contains("an ingress qdisc"),
+            "{note:?}"
+        );
         datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         assert!(passes("eth0", &incoming(1)));
         assert_eq!(datapath.defences().flow_samples().unwrap().samples[0].flow, None);

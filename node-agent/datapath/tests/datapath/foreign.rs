@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use sluice_datapath::{Applied, AttachedMode, Datapath, Error, LinkMode, LocalInterface, State, attached};
 use sluice_plan::AttachMode;
 use sluice_policy::Action;
+use sluice_problem::Reason;
 
 use crate::plans::{compile, drop_port, drop_ports, filter, protection, rule, with_attach};
 use crate::tc::{HERE, THERE, host, is_received, socket};
@@ -32,10 +33,10 @@ fn a_foreign_program_is_reported_and_not_displaced() {
             assert_eq!(policy.interfaces.len(), 1);
             assert_eq!(policy.interfaces[0].name, "eth1", "the other interface is served");
             let problem = &policy.problems[0];
-            assert_eq!(problem.reason, "ForeignProgram");
+            assert_eq!(problem.reason, Reason::ForeignProgram);
             let fix = format!("`rm -r {}`", world.bpffs().join("other").display());
             for part in ["eth0", "another Sluice", &format!("id {}", before.program_id), &fix] {
-                assert!(problem.detail.contains(part), "{part} in {}", problem.detail);
+                assert!(problem.message.contains(part), "{part} in {}", problem.message);
             }
             assert_eq!(attached(interfaces[0].ifindex).unwrap(), Some(before));
             assert!(!passes("eth0", &udp(9, b"x")), "the foreign program keeps running");
@@ -61,7 +62,7 @@ fn placement(applied: &Applied) -> (LinkMode, Vec<&str>) {
     let policy = &applied.policies[0];
     assert_eq!((policy.selected, &policy.problems), (1, &Vec::new()));
     let mode = policy.interfaces[0].attachment.as_ref().unwrap().mode;
-    (mode, policy.notes.iter().map(|note| note.reason.as_str()).collect())
+    (mode, policy.notes.iter().map(|note| note.reason.name()).collect())
 }
 
 /// Asserts that no datagram reaches the port while `change` runs.
@@ -92,7 +93,7 @@ fn tc_runs_a_filter_until_the_hook_is_free_without_a_gap() {
         let mut ours = world.open();
         let applied = ours.apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
         assert_eq!(placement(&applied), (LinkMode::TcIngress, vec!["TcFallback"]));
-        assert!(applied.policies[0].notes[0].detail.contains("another Sluice"), "{applied:?}");
+        assert!(applied.policies[0].notes[0].message.contains("another Sluice"), "{applied:?}");
         assert_eq!([7, 8, 9].map(is_received), [false, true, false]);
 
         let plan = drop_ports(&["eth0"], &[7, 8]);
@@ -118,9 +119,9 @@ fn tc_runs_a_filter_without_its_challenges_and_beside_policies_that_need_xdp() {
         let edge = filter("edge", &["eth0"], vec![drop_port(7), rule("syn", Action::Challenge, tcp)]);
         let applied = world.open().apply(&compile(&[edge, protection(&["eth0"])]), &eth).unwrap();
         let named = |name: &str| applied.policies.iter().find(|outcome| outcome.policy.name == name).unwrap();
-        assert_eq!(named("protection").problems[0].reason, "ForeignProgram");
+        assert_eq!(named("protection").problems[0].reason, Reason::ForeignProgram);
         assert_eq!(named("edge").problems, []);
-        assert!(named("edge").notes[0].detail.contains("without Challenge"), "{applied:?}");
+        assert!(named("edge").notes[0].message.contains("without Challenge"), "{applied:?}");
         assert!(!is_received(7));
     });
 }
@@ -134,7 +135,7 @@ fn tc_runs_a_filter_on_although_an_edit_needs_xdp() {
         let plan = drop_ports(&["eth0"], &[7]);
         ours.apply(&plan, &eth).unwrap();
         let error = ours.apply(&with_attach(plan, AttachMode::Native), &eth).unwrap_err();
-        assert_matches!(error, Error::FilterRejected { problem } if problem.policy.as_deref() == Some("uid-of-edge"));
+        assert_matches!(error, Error::FilterRejected { uid, .. } if uid == "uid-of-edge");
         assert!(!is_received(7));
 
         ours.apply(&compile(&[]), &eth).unwrap();

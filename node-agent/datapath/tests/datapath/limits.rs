@@ -9,9 +9,10 @@ use sluice_abi::{Counted, SharedMap, Stat};
 use sluice_datapath::bench::{Flow, Flows, Repeatable};
 use sluice_datapath::load::{Layout, LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
-use sluice_datapath::{InterfaceRejection, LocalInterface, SlotTable};
+use sluice_datapath::{LocalInterface, SlotTable};
 use sluice_plan::NodePlan;
 use sluice_policy::{Action, Filter, Hook, LimitKey, Match, PortRange, Rate, RateLimit, Rule};
+use sluice_problem::{Problem, Reason};
 
 use crate::plans::{compile, drop_port, filter, rule};
 use crate::traffic::{passes, udp, udp_from};
@@ -69,7 +70,7 @@ fn regions_of_intermediate_plans_are_freed() {
             compile(&[filter("edge", &["eth0", "eth1"], vec![slow(name, LimitKey::Source), drop_port(7)])])
         };
         datapath.apply(&plan("a"), &eth).unwrap();
-        let rejection = Some(InterfaceRejection { reason: "LroOn".into(), detail: String::new() });
+        let rejection = Some(Problem { reason: Reason::LroOn, message: String::new() });
         let hindered = [eth[0].clone(), LocalInterface { rejection, ..eth[1].clone() }];
         for name in ["b", "c", "d"] {
             datapath.apply(&plan(name), &hindered).unwrap();

@@ -7,9 +7,10 @@ use aya::sys::{BpfHelper, is_helper_supported};
 use sluice_abi::Stat;
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
-use sluice_datapath::{Applied, Datapath, LocalInterface, Problem};
+use sluice_datapath::{Applied, Datapath, LocalInterface};
 use sluice_plan::{AttachMode, NodePlan};
 use sluice_policy::{Action, Filter, Hook, Mark, Match, PortRange, Rule};
+use sluice_problem::{Problem, Reason};
 
 use crate::plans::{compile, drop_port, filter, rule, with_attach};
 use crate::traffic::{Wire, udp};
@@ -62,7 +63,7 @@ fn are_marked(datapath: &mut Datapath, eth: &[LocalInterface], ports: &[u16], ma
             assert!(!has_metadata.unwrap(), "the kernel has XDP metadata, but a mark is lost");
             assert!(datapath.detect_unmarked().unwrap());
             let applied = datapath.interfaces_changed(eth).unwrap().expect("a plan is active");
-            let reasons = notes(&applied).into_iter().flatten().map(|note| note.reason.as_str());
+            let reasons = notes(&applied).into_iter().flatten().map(|note| note.reason.name());
             assert_eq!(reasons.collect::<Vec<_>>(), ["MarkNotPossible"]);
             println!("this kernel does not support XDP marks, so only the warning was checked");
         }
@@ -158,8 +159,8 @@ fn missing_headroom_is_reported_until_the_program_changes() {
         let [[note], []] = notes(&applied)[..] else {
             panic!("expected one warning: {:?}", applied.policies)
         };
-        assert_eq!(note.reason, "MarkNotPossible");
-        assert!(note.detail.starts_with("interface eth0: packets pass unmarked"), "{}", note.detail);
+        assert_eq!(note.reason, Reason::MarkNotPossible);
+        assert!(note.message.starts_with("interface eth0: packets pass unmarked"), "{}", note.message);
         assert!(applied.policies.iter().all(|policy| policy.problems.is_empty()), "it is only a warning");
 
         let edited = compile(&[marking(vec![mark(7, 2, 3)])]);
@@ -167,7 +168,7 @@ fn missing_headroom_is_reported_until_the_program_changes() {
         run_without_headroom(world, &edited, eth[1].ifindex);
         // The next apply reports the interface, even without a call to `detect_unmarked`.
         let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is active");
-        assert!(notes(&applied)[0][0].detail.starts_with("interface eth1: "));
+        assert!(notes(&applied)[0][0].message.starts_with("interface eth1: "));
         let without = compile(&[marking(vec![drop_port(7)])]);
         assert_eq!(notes(&datapath.apply(&without, &eth).unwrap()), [&[][..]], "no marks");
     });

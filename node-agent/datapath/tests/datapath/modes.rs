@@ -3,6 +3,7 @@
 use sluice_datapath::{LinkMode, tcx};
 use sluice_plan::AttachMode;
 use sluice_policy::Filter;
+use sluice_problem::Reason;
 
 use crate::plans::{compile, drop_port, drop_ports, filter, with_attach};
 use crate::traffic::{passes, udp};
@@ -27,8 +28,8 @@ fn a_program_is_not_detached_if_it_could_not_be_reattached() {
 
         let refused = apply(&["eth0", "br0"], AttachMode::Generic);
         let problem = &refused.policies[0].problems[0];
-        assert_eq!(problem.reason, "AttachRefused");
-        assert!(problem.detail.contains("an upper interface"), "{}", problem.detail);
+        assert_eq!(problem.reason, Reason::AttachRefused);
+        assert!(problem.message.contains("an upper interface"), "{}", problem.message);
         assert_eq!(world::running(&both[0]), Some(running));
 
         // The first apply detaches the bridge's program, so the second can change the mode.
@@ -41,7 +42,7 @@ fn a_program_is_not_detached_if_it_could_not_be_reattached() {
         let late = apply(&["eth0", "br0"], AttachMode::Auto);
         let policy = &late.policies[0];
         let reports = if tcx() { &policy.notes } else { &policy.problems };
-        assert!(reports.iter().any(|report| report.detail.contains("an upper interface")), "{policy:?}");
+        assert!(reports.iter().any(|report| report.message.contains("an upper interface")), "{policy:?}");
         // With tcx, the port runs the filter at tc.
         assert_eq!(policy.interfaces.len(), if tcx() { 2 } else { 1 });
     });
@@ -80,8 +81,8 @@ fn auto_keeps_generic_mode_and_explains_how_to_switch() {
             |attach| datapath.apply(&with_attach(drop_ports(&["eth0"], &[7]), attach), &eth).unwrap();
         apply(AttachMode::Generic);
         let note = apply(AttachMode::Auto).policies[0].notes[0].clone();
-        assert_eq!(note.reason, "GenericFallback");
-        let advice = note.detail.split('`').nth(1).expect("the warning has a command");
+        assert_eq!(note.reason, Reason::GenericFallback);
+        let advice = note.message.split('`').nth(1).expect("the warning has a command");
         world::command("sh", &["-c", advice]);
         assert_eq!(apply(AttachMode::Auto).policies[0].notes, []);
         apply(AttachMode::Generic);

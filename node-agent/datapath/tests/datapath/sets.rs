@@ -8,6 +8,7 @@ use sluice_address_set::AddressSet;
 use sluice_datapath::{Datapath, Drift, Error, KernelSet, KernelSets, LocalInterface};
 use sluice_plan::{Hash, NodePlan};
 use sluice_policy::{Action, Filter, Match, PrefixSet, Rule};
+use sluice_problem::Reason;
 
 use crate::plans::{compile, drop_port, filter, rule};
 use crate::traffic::{passes, udp_from};
@@ -75,7 +76,7 @@ fn a_plan_without_its_set_is_rejected() {
         let eth = [world.veth("eth0")];
         let error = world.open().apply(&plan(), &eth).expect_err("the set was not offered");
         assert_matches!(&error, Error::SetMissing { name } if name == "bad", "{error}");
-        assert_eq!(error.reason(), "SetMissing");
+        assert_eq!(error.reason(), Reason::SetMissing);
     });
 }
 

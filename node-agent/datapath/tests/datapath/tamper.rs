@@ -9,6 +9,7 @@ use aya::maps::{Array, Map, MapData};
 use sluice_abi::table;
 use sluice_datapath::load::{LoadSpec, direct_tables::addressed};
 use sluice_datapath::{Error, Mismatch};
+use sluice_problem::Reason;
 
 use crate::plans::drop_ports;
 use crate::traffic::{passes, udp};
@@ -44,7 +45,7 @@ fn an_altered_element_is_found_in_every_table() {
             let staged = datapath.stage(&next, &eth).unwrap();
             flip(staged.pins()[0], tables[number].offset);
             let error = datapath.commit(staged).expect_err("an altered table");
-            assert_eq!(error.reason(), "ReadBackMismatch");
+            assert_eq!(error.reason(), Reason::ReadBackMismatch);
             let Error::ReadBackMismatch { interface, mismatch } = error else { panic!("{error}") };
             assert_eq!(interface, "eth0");
             assert_matches!(mismatch, Mismatch::Element { table: found, index: 0, .. } if found == table, "{table}: {mismatch}");

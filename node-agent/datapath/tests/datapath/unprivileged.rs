@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use sluice_datapath::{Datapath, LocalInterface, State, check_host, tcx};
+use sluice_problem::Reason;
 
 use crate::plans::drop_ports;
 use crate::traffic::{passes, udp};
@@ -76,7 +77,7 @@ fn missing_capabilities_are_reported() {
 fn preflight_lists_missing_capabilities() {
     let root = std::env::var_os("SLUICE_TEST_ROOT").expect("another test starts this one");
     let error = check_host(Path::new(&root)).expect_err("two capabilities are missing");
-    assert_eq!(error.reason(), "NoPrivilege");
+    assert_eq!(error.reason(), Reason::NoPrivilege);
     let text = error.to_string();
     assert!(text.contains("lacks CAP_BPF, CAP_PERFMON:") && text.contains("securityContext"), "{text}");
 }

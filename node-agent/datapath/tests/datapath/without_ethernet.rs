@@ -290,7 +290,7 @@ fn policies_that_need_xdp_are_rejected_and_the_others_run() {
         let plan =
             compile(&[protection(&["tun0"]), challenge, on_tunnel("edge", Hook::Xdp, vec![drop_port(7)])]);
         for outcome in datapath.apply(&plan, &tunnel.interfaces).unwrap().policies {
-            let reasons: Vec<&str> = outcome.problems.iter().map(|problem| &*problem.reason).collect();
+            let reasons: Vec<&str> = outcome.problems.iter().map(|problem| problem.reason.name()).collect();
             let expected: &[&str] = if outcome.policy.name == "edge" { &[] } else { &["NoEthernet"] };
             assert_eq!(reasons, expected, "{}", outcome.policy.name);
         }
@@ -315,7 +315,7 @@ fn a_filter_without_interfaces_runs_its_rules_without_challenges() {
             tunnel.interfaces[0].default_route = is_uplink;
             let outcome = datapath.apply(&plan, &tunnel.interfaces).unwrap().policies.remove(0);
             assert_eq!(outcome.problems, []);
-            assert_eq!(Vec::from_iter(outcome.notes.iter().map(|note| &*note.reason)), warnings);
+            assert_eq!(Vec::from_iter(outcome.notes.iter().map(|note| note.reason.name())), warnings);
             assert_eq!([7, 8].map(|port| tunnel.delivers(&socket(ENDS[0].0, port))), [false, true]);
         }
     });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sluice_plan::Fleet;
 
 use super::Index;
-use crate::desired::Problem;
+use crate::desired::SourceError;
 use crate::hosts::{HostLookup, HostState};
 use crate::sets;
 
@@ -43,7 +43,7 @@ impl Index {
     }
 
     /// Describes the names of `adminNetworks` for which the failsafe does not keep SSH open.
-    pub fn admin_host_problems(&self) -> impl Iterator<Item = Problem> {
+    pub fn admin_host_problems(&self) -> impl Iterator<Item = SourceError> {
         self.state.fleet.admin_hosts().filter_map(|name| {
             let state = self.state.hosts.get(name)?;
             let ports = self.resolved_fleet().failsafe.ports;
@@ -54,7 +54,7 @@ impl Index {
                 None => return None,
             };
             let message = format!("the failsafe does not pass its SSH: {cause}");
-            Some(Problem { place: format!("{name} of adminNetworks"), message })
+            Some(SourceError { place: format!("{name} of adminNetworks"), message })
         })
     }
 

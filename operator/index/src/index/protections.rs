@@ -40,8 +40,8 @@ impl Index {
         self.escalations = requests;
     }
 
-    /// Confines mitigations, by uid, to one node each.
-    pub fn confine_mitigations(&mut self, nodes: BTreeMap<String, String>) {
+    /// Confines mitigations, by uid, to at most one node each.
+    pub fn confine_mitigations(&mut self, nodes: BTreeMap<String, Option<String>>) {
         self.confined_mitigations = nodes;
     }
 
@@ -79,7 +79,7 @@ impl Index {
             |filter: &&Arc<Filter>| filter.sets().all(|name| !self.state.unloaded_sets.contains(name));
         let mitigations = self.mitigations.iter().filter(has_sets).cloned().map(|filter| {
             match self.confined_mitigations.get(&filter.object.uid) {
-                Some(node) => Versions::OnNode(filter, node),
+                Some(node) => Versions::OnNode(filter, node.as_deref()),
                 None => Versions::One(filter),
             }
         });

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Index;
 use crate::entry::IndexEntry;
+use crate::monotonic::Monotonic;
 use crate::rollout::NodeObservation;
 use crate::usable_version;
 
@@ -14,7 +15,7 @@ const MAX_RETRY_WAIT_MS: i64 = 60_000;
 impl Index {
     /// Starts a rollout for each filter that has a new usable version. Call it before planning. Also removes deleted filters that
     /// no node has any more.
-    pub fn begin_rollouts(&mut self, now: i64) {
+    pub fn begin_rollouts(&mut self, now: Monotonic) {
         let nodes: Vec<_> = self.nodes().collect();
         let known = self.sets.known(&self.state.entries);
         let next_state =
@@ -50,7 +51,7 @@ impl Index {
     pub fn observe_rollouts(
         &mut self,
         observations: &BTreeMap<String, Vec<NodeObservation>>,
-        now: i64,
+        now: Monotonic,
     ) -> bool {
         let mut awaits_other_rollout = self.awaits_other_rollout(observations, now);
         let mut moved = false;
@@ -68,20 +69,19 @@ impl Index {
     pub fn awaits_other_rollout(
         &self,
         observations: &BTreeMap<String, Vec<NodeObservation>>,
-        now: i64,
+        now: Monotonic,
     ) -> bool {
         let entries = || self.state.entries.values();
         // A time in the future comes from a replica whose clock is ahead.
-        let is_recent = |at: i64| (0..MAX_RETRY_WAIT_MS).contains(&now.saturating_sub(at));
+        let is_recent = |at: Monotonic| (0..MAX_RETRY_WAIT_MS).contains(&(now - at));
         entries().filter_map(IndexEntry::moved_at).any(is_recent)
             && entries().any(|entry| entry.is_unanswered(observations_of(observations, entry)))
     }
 
     /// Returns the next time after `now` at which a wave can start without a new report, in Unix milliseconds.
-    pub fn next_wave(&self, now: i64) -> Option<i64> {
+    pub fn next_wave(&self, now: Monotonic) -> Option<Monotonic> {
         let entries = || self.state.entries.values();
-        let wait_ends =
-            entries().filter_map(IndexEntry::moved_at).map(|at| at.saturating_add(MAX_RETRY_WAIT_MS));
+        let wait_ends = entries().filter_map(IndexEntry::moved_at).map(|at| at + MAX_RETRY_WAIT_MS);
         entries().filter_map(IndexEntry::holds_until).chain(wait_ends).filter(|at| *at > now).min()
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use sluice_policy::{Rollout, Share};
 
+use crate::monotonic::Monotonic;
 use crate::rollout::command::RolloutCommand;
 use crate::rollout::failure::{Failure, Gate};
 use crate::rollout::waves::{Wave, WaveScope, waves};
@@ -31,8 +32,8 @@ pub struct Progress {
     /// The zero-based index of the current wave.
     pub wave: usize,
     pub reach: WaveCutoff,
-    /// When the wave began, in Unix milliseconds.
-    pub since: i64,
+    /// When the wave began.
+    pub since: Monotonic,
     /// The rollout was restarted, because nodes rejected it together with new versions of other policies.
     #[serde(default, rename = "again")]
     pub retried: bool,
@@ -54,9 +55,9 @@ pub struct Baseline {
 pub enum Phase {
     /// The wave's nodes are applying the version.
     Advancing,
-    /// The wave has been complete since this time, in Unix milliseconds.
+    /// The wave has been complete since this time.
     Holding {
-        since: i64,
+        since: Monotonic,
     },
     Paused,
     /// The gate failed and `auto_rollback` is off. The rollout waits for the gate to pass or for a command.
@@ -72,7 +73,7 @@ impl Progress {
             phase: Phase::Done,
             wave: 0,
             reach: WaveCutoff::ALL,
-            since: 0,
+            since: Monotonic::default(),
             retried: false,
             baseline: Baseline::default(),
         }
@@ -84,7 +85,7 @@ impl Progress {
     }
 
     /// Takes the version off all nodes, so that it can be tried again without the other policies' changes.
-    fn await_retry(&self, now: i64) -> Progress {
+    fn await_retry(&self, now: Monotonic) -> Progress {
         Progress {
             phase: Phase::Advancing,
             wave: 0,
@@ -98,7 +99,7 @@ impl Progress {
 
 impl RolloutContext<'_> {
     /// Starts the first wave that has nodes. Without any nodes, the rollout is done immediately.
-    pub fn begin(&self, nodes: &[NodeObservation], now: i64) -> Progress {
+    pub fn begin(&self, nodes: &[NodeObservation], now: Monotonic) -> Progress {
         let unstarted = Progress { reach: WaveCutoff::default(), ..Progress::done() };
         let begun = self.start_wave(&unstarted, 0, nodes, now);
         if self.command == Some(RolloutCommand::Promote) { self.promote(&begun, nodes, now) } else { begun }
@@ -107,7 +108,7 @@ impl RolloutContext<'_> {
     /// Maps existing progress to changed wave settings. The result is the last wave whose nodes have all been reached. If there
     /// is none, the first wave starts, and it includes all nodes that were reached before. A rollout that is waiting to start
     /// keeps waiting.
-    pub fn resume(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
+    pub fn resume(&self, progress: &Progress, nodes: &[NodeObservation], now: Monotonic) -> Progress {
         if progress.waits() {
             return progress.clone();
         }
@@ -124,7 +125,7 @@ impl RolloutContext<'_> {
     }
 
     /// Returns the progress that follows from the observations, which may be unchanged.
-    pub fn step(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
+    pub fn step(&self, progress: &Progress, nodes: &[NodeObservation], now: Monotonic) -> Progress {
         let with_phase = |phase: Phase| Progress { phase, ..progress.clone() };
         match (&progress.phase, self.command) {
             (Phase::Done, Some(RolloutCommand::Abort)) => self.roll_back(progress, None, now),
@@ -192,10 +193,10 @@ impl RolloutContext<'_> {
         waves(self.rollout)
     }
 
-    /// Returns the end of the current hold in Unix milliseconds, if the rollout is holding.
-    pub fn holds_until(&self, progress: &Progress) -> Option<i64> {
+    /// Returns the end of the current hold, if the rollout is holding.
+    pub fn holds_until(&self, progress: &Progress) -> Option<Monotonic> {
         let Phase::Holding { since } = progress.phase else { return None };
-        Some(since.saturating_add(self.hold_ms(progress)))
+        Some(since + self.hold_ms(progress))
     }
 
     fn hold_ms(&self, progress: &Progress) -> i64 {
@@ -208,7 +209,13 @@ impl RolloutContext<'_> {
     }
 
     /// Steps a rollout whose gates pass. It waits for the wave to complete, holds, and then starts the next wave.
-    fn advance(&self, progress: &Progress, phase: &Phase, nodes: &[NodeObservation], now: i64) -> Progress {
+    fn advance(
+        &self,
+        progress: &Progress,
+        phase: &Phase,
+        nodes: &[NodeObservation],
+        now: Monotonic,
+    ) -> Progress {
         // If the wave has lost all its nodes, another node must try the version before the next wave.
         if !nodes.is_empty() && self.reached(progress, nodes).next().is_none() {
             let reach = WaveScope::Step(Share::Count(1)).reach(self.policy, nodes, progress.reach);
@@ -223,7 +230,7 @@ impl RolloutContext<'_> {
             Phase::Halted(_) => return progress.clone(),
             _ => return Progress { phase: Phase::Advancing, ..progress.clone() },
         };
-        let hold_end = hold_start.saturating_add(self.hold_ms(progress));
+        let hold_end = hold_start + self.hold_ms(progress);
         // A new leader must have reports from the whole wave before it advances.
         if !complete || now < hold_end || self.waits_for_others(progress) {
             return Progress { phase: Phase::Holding { since: hold_start }, ..progress.clone() };
@@ -232,7 +239,13 @@ impl RolloutContext<'_> {
     }
 
     /// Starts the first wave at or after index `from` that adds any nodes. If there is none, the rollout is done.
-    fn start_wave(&self, progress: &Progress, from: usize, nodes: &[NodeObservation], now: i64) -> Progress {
+    fn start_wave(
+        &self,
+        progress: &Progress,
+        from: usize,
+        nodes: &[NodeObservation],
+        now: Monotonic,
+    ) -> Progress {
         let baseline = self.baseline(progress, nodes);
         let waves = self.waves();
         for (wave, Wave { scope, .. }) in waves.iter().enumerate().skip(from) {
@@ -246,7 +259,7 @@ impl RolloutContext<'_> {
     }
 
     /// Assigns the version to all nodes. The rollout is done once they all have been reached and none is pending.
-    fn promote(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
+    fn promote(&self, progress: &Progress, nodes: &[NodeObservation], now: Monotonic) -> Progress {
         let last_wave = self.waves().len() - 1;
         let on_all_nodes = Progress { wave: last_wave, reach: WaveCutoff::ALL, ..progress.clone() };
         let has_pending = nodes.iter().any(|node| node.state == NodePhase::Pending);
@@ -260,7 +273,7 @@ impl RolloutContext<'_> {
         }
     }
 
-    fn roll_back(&self, progress: &Progress, failure: Option<Failure>, now: i64) -> Progress {
+    fn roll_back(&self, progress: &Progress, failure: Option<Failure>, now: Monotonic) -> Progress {
         let phase = Phase::RolledBack(failure);
         Progress { phase, reach: WaveCutoff::default(), since: now, ..progress.clone() }
     }

@@ -1,5 +1,6 @@
 //! Summarizes a rollout for the status.
 
+use crate::monotonic::Monotonic;
 use crate::rollout::failure::{Failure, Gate};
 use crate::rollout::gates::short_list;
 use crate::rollout::progress::{Phase, Progress, RolloutContext};
@@ -14,15 +15,15 @@ pub struct RolloutSummary {
     pub updated: (usize, usize),
     /// Describes what the rollout is waiting for, or why it was rolled back.
     pub message: String,
-    /// The end of the current hold, in Unix milliseconds.
-    pub until: Option<i64>,
+    /// The end of the current hold.
+    pub until: Option<Monotonic>,
     /// The wave waits for unreachable nodes.
     pub is_blocked: bool,
 }
 
 impl RolloutContext<'_> {
     /// Summarizes `progress`, which must already reflect these observations.
-    pub fn summary(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> RolloutSummary {
+    pub fn summary(&self, progress: &Progress, nodes: &[NodeObservation], now: Monotonic) -> RolloutSummary {
         let reached: Vec<&NodeObservation> = self.reached(progress, nodes).collect();
         let updated = reached.iter().filter(|node| node.state == NodePhase::Programmed).count();
         let waves = self.waves().len();

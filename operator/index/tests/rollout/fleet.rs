@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sluice_index::Monotonic;
 use sluice_index::rollout::{
     NodeObservation, NodePhase, PacketRates, Phase, Progress, RolloutCommand, RolloutContext, RolloutSummary,
 };
@@ -80,17 +81,17 @@ impl Fleet {
     }
 
     pub fn begin(&mut self) {
-        self.progress = self.going().begin(&self.seen(), 0);
+        self.progress = self.going().begin(&self.seen(), Monotonic(0));
     }
 
     /// Continues the rollout with new settings.
     pub fn resume(&mut self, settings: Rollout, now: i64) {
         self.settings = settings;
-        self.progress = self.going().resume(&self.progress, &self.seen(), now);
+        self.progress = self.going().resume(&self.progress, &self.seen(), Monotonic(now));
     }
 
     pub fn step(&mut self, now: i64) {
-        let next = self.going().step(&self.progress, &self.seen(), now);
+        let next = self.going().step(&self.progress, &self.seen(), Monotonic(now));
         if next.reach != self.progress.reach {
             self.nodes.iter_mut().for_each(|node| node.word = NodePhase::Pending);
         }
@@ -137,7 +138,7 @@ impl Fleet {
     }
 
     pub fn standing(&self) -> RolloutSummary {
-        self.going().summary(&self.progress, &self.seen(), self.now)
+        self.going().summary(&self.progress, &self.seen(), Monotonic(self.now))
     }
 
     fn going(&self) -> RolloutContext<'_> {

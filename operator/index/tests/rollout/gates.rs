@@ -2,6 +2,7 @@
 
 use std::assert_matches;
 
+use sluice_index::Monotonic;
 use sluice_index::rollout::{PacketRates, Phase};
 use sluice_policy::{Gates, Rollout};
 
@@ -19,7 +20,7 @@ fn higher_drop_ratio_rolls_the_version_back() {
         fleet.step(1_000);
         (fleet.phase(), fleet.standing().message)
     };
-    let holds = Phase::Holding { since: 1_000 };
+    let holds = Phase::Holding { since: Monotonic(1_000) };
     assert_eq!(judged(packets(100.0, 24.0), packets(100.0, 20.0)).0, holds, "4 % more");
     let (phase, words) = judged(packets(100.0, 26.0), packets(100.0, 20.0));
     assert_matches!(phase, Phase::RolledBack(_));
@@ -54,7 +55,7 @@ fn higher_balancer_error_ratio_rolls_the_version_back() {
         fleet.step(1_000);
         (fleet.phase(), fleet.standing().message)
     };
-    let holds = Phase::Holding { since: 1_000 };
+    let holds = Phase::Holding { since: Monotonic(1_000) };
     // The gate also compares a new filter with the other nodes, because the balancers existed before it.
     for is_new in [false, true] {
         assert_eq!(judged(is_new, packets(1_000.0, 25.0), packets(1_000.0, 20.0)).0, holds, "0.5 % more");
@@ -88,7 +89,7 @@ fn excessive_time_per_packet_rolls_the_version_back() {
     fleet.step(1_000);
     assert_eq!(
         fleet.phase(),
-        Phase::Holding { since: 1_000 },
+        Phase::Holding { since: Monotonic(1_000) },
         "as much as it may, and others' words do not count"
     );
     fleet.takes(&first, 501);

@@ -8,6 +8,7 @@ mod turns;
 use std::collections::BTreeSet;
 
 use fleet::{Fleet, rollout};
+use sluice_index::Monotonic;
 use sluice_index::rollout::{Baseline, Failure, Gate, NodePhase, Phase, Progress};
 use sluice_policy::{Gates, Rollout, Share};
 
@@ -23,7 +24,7 @@ fn wave_advances_when_its_nodes_are_updated_and_the_hold_has_elapsed() {
     assert_eq!(fleet.phase(), Phase::Advancing, "nobody has it yet");
     fleet.all_have_it();
     fleet.step(2_000);
-    assert_eq!(fleet.phase(), Phase::Holding { since: 2_000 });
+    assert_eq!(fleet.phase(), Phase::Holding { since: Monotonic(2_000) });
     fleet.step(31_999);
     assert_eq!(fleet.updated(), 2);
     fleet.step(32_000);
@@ -63,7 +64,7 @@ fn backward_clock_step_restarts_the_hold() {
     fleet.all_have_it();
     fleet.step(3_600_000);
     fleet.step(5_000);
-    assert_eq!((fleet.phase(), fleet.updated()), (Phase::Holding { since: 5_000 }, 2));
+    assert_eq!((fleet.phase(), fleet.updated()), (Phase::Holding { since: Monotonic(5_000) }, 2));
     fleet.step(35_000);
     assert_eq!(fleet.updated(), 10);
 }
@@ -76,7 +77,7 @@ fn hold_does_not_end_while_a_node_is_pending() {
     let first = fleet.reached()[0].clone();
     fleet.says(&first, NodePhase::Pending);
     fleet.step(60_000);
-    assert_eq!((fleet.phase(), fleet.updated()), (Phase::Holding { since: 0 }, 2));
+    assert_eq!((fleet.phase(), fleet.updated()), (Phase::Holding { since: Monotonic(0) }, 2));
     assert_eq!(fleet.standing().message, "1 of 2 nodes updated");
     assert_eq!(fleet.standing().until, None, "that was before");
     fleet.all_have_it();
@@ -93,7 +94,7 @@ fn canaries_come_first_and_count_toward_the_steps() {
     assert_eq!(fleet.standing().wave, (1, 4));
     fleet.all_have_it();
     fleet.step(0);
-    assert_eq!(fleet.phase(), Phase::Holding { since: 0 }, "as long as the first step");
+    assert_eq!(fleet.phase(), Phase::Holding { since: Monotonic(0) }, "as long as the first step");
     fleet.step(1_000);
     assert_eq!(fleet.updated(), 5, "the first step has no node that the canaries are not");
     assert_eq!(fleet.standing().wave, (3, 4));
@@ -170,7 +171,7 @@ fn without_auto_rollback_a_failed_gate_halts_until_it_passes() {
     assert!(fleet.standing().message.contains("have not reported since"), "{}", fleet.standing().message);
     fleet.all_have_it();
     fleet.step(2_000);
-    assert_eq!(fleet.phase(), Phase::Holding { since: 2_000 });
+    assert_eq!(fleet.phase(), Phase::Holding { since: Monotonic(2_000) });
 }
 
 #[test]
@@ -179,7 +180,7 @@ fn unreachable_node_causes_a_rollback_only_if_it_was_lost_after_the_change() {
         let mut fleet = Fleet::new(10, rollout(&[("20%", 0)]));
         let first = fleet.reached()[0].clone();
         fleet.all_have_it();
-        fleet.says(&first, NodePhase::Unreachable(last));
+        fleet.says(&first, NodePhase::Unreachable(last.map(Monotonic)));
         fleet.step(6_000);
         assert!(format!("{:?}", fleet.phase()).starts_with(phase), "{last:?}: {:?}", fleet.phase());
         if last.is_none() {
@@ -195,7 +196,7 @@ fn unreachable_node_causes_a_rollback_only_if_it_was_lost_after_the_change() {
     let mut fleet = Fleet::new(10, one);
     let first = fleet.reached()[0].clone();
     fleet.all_have_it();
-    fleet.says(&first, NodePhase::Unreachable(Some(500)));
+    fleet.says(&first, NodePhase::Unreachable(Some(Monotonic(500))));
     fleet.step(6_000);
     assert_eq!(fleet.updated(), 10, "one may");
 }
@@ -208,7 +209,7 @@ fn wave_with_no_reachable_node_does_not_advance() {
     ] {
         let mut fleet = Fleet::new(500, rollout(&[("3", 0)]));
         fleet.all_have_it();
-        fleet.reached().iter().for_each(|node| fleet.says(node, NodePhase::Unreachable(last)));
+        fleet.reached().iter().for_each(|node| fleet.says(node, NodePhase::Unreachable(last.map(Monotonic))));
         fleet.step(6_000);
         assert!(fleet.updated() <= 3, "although five of all may be silent");
         assert!(format!("{:?}", fleet.phase()).starts_with(phase), "{last:?}: {:?}", fleet.phase());
@@ -226,7 +227,8 @@ fn rollout_without_nodes_is_done_immediately() {
 #[test]
 fn stored_progress_without_newer_fields_is_read() {
     let baseline = Baseline { drop_ratio_before: Some(12_000), balancer_error_ratio_before: None };
-    let now = Progress { phase: Phase::Holding { since: 7 }, wave: 1, baseline, ..Progress::done() };
+    let now =
+        Progress { phase: Phase::Holding { since: Monotonic(7) }, wave: 1, baseline, ..Progress::done() };
     let mut words = serde_json::to_value(&now).expect("plain fields");
     assert_eq!(words["drop_ratio_before"], 12_000, "where it was");
     let fields = words.as_object_mut().expect("an object");
@@ -246,7 +248,7 @@ fn a_holding_wave_counts_only_nodes_that_confirmed_the_version() {
     fleet.says(&wave[0], NodePhase::Unreachable(None));
     fleet.says(&wave[1], NodePhase::Rejected("TooLarge: no".to_owned()));
     fleet.step(1_000);
-    assert_eq!(fleet.phase(), Phase::Holding { since: 1_000 });
+    assert_eq!(fleet.phase(), Phase::Holding { since: Monotonic(1_000) });
     let expected = format!("3 of 4 nodes updated (unreachable: {}); holding", wave[0]);
     let with_rejection =
         format!("2 of 4 nodes updated (unreachable: {}) (rejected by: {}); holding", wave[0], wave[1]);

@@ -2,6 +2,7 @@
 
 use std::assert_matches;
 
+use sluice_index::Monotonic;
 use sluice_index::rollout::{Gate, NodePhase, Phase};
 
 use super::fleet::{Fleet, rollout};
@@ -48,7 +49,7 @@ fn version_that_also_fails_another_gate_is_not_retried() {
     let mut fleet = Fleet::new(10, rollout(&[("20%", 0)]));
     let [one, other] = [0, 1].map(|at| fleet.reached()[at].clone());
     fleet.says(&one, NodePhase::RejectedWithOthers("no".to_owned()));
-    fleet.says(&other, NodePhase::Unreachable(Some(500)));
+    fleet.says(&other, NodePhase::Unreachable(Some(Monotonic(500))));
     fleet.step(6_000);
     let Phase::RolledBack(Some(failure)) = fleet.phase() else { panic!("{:?}", fleet.phase()) };
     assert_eq!(failure.gate, Gate::Heartbeats, "{}", failure.found);

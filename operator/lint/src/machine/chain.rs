@@ -5,11 +5,12 @@ use std::ops::Deref;
 
 use sluice_policy::match_space::{MatchSpace, PacketKind};
 use sluice_policy::{Action, AttachMode, Filter, Hook, LaterFragments, Match, Mode, PrefixSet, Rule};
+use sluice_problem::Reason;
 
 use super::{Interface, Machine};
 use crate::bounds::Bounds;
 use crate::direction::Direction;
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 const DEFAULT: &str = "_default";
 const ESTABLISHED: &str = "_established";

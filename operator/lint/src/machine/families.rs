@@ -7,9 +7,10 @@ use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_policy::match_space::{MatchSpace, PacketKind, Product};
 use sluice_policy::{Action, Filter, Match, PrefixSet, SetDefinition};
+use sluice_problem::Reason;
 
 use super::chain::{Chain, at_least, at_most};
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {

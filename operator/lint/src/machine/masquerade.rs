@@ -2,10 +2,11 @@
 
 use ipnet::Ipv4Net;
 use sluice_policy::{Filter, PrefixSet, Rule};
+use sluice_problem::Reason;
 
 use super::{Interface, Machine};
 use crate::direction::Direction;
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 /// The default networks of Docker, podman, k3s and flannel, with their bridges.
 const DEFAULT_NETWORKS: [(&str, &str); 4] = [

@@ -4,13 +4,14 @@
 
 use sluice_policy::match_space::MatchSpace;
 use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, TcpFlags, short_list};
+use sluice_problem::Reason;
 
 use super::Interface;
 use super::chain::{Chain, Scope, Step, at_most};
 use crate::bounds::Hull;
 use crate::shadowing::{TerminalRule, shadowing};
 use crate::traffic_class::{ACK, SYN, TCP, UDP, protocol};
-use crate::warning::{Reason, Warning};
+use crate::warning::Warning;
 
 /// Limits the search for conflicts in one chain, which grows with the cube of its rules. The remaining rules get no such warning.
 const MAX_COMPARISONS: usize = 1_000_000;

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
-use sluice_index::Problem;
+use sluice_index::SourceError;
 use sluice_text::decode;
 
 /// The size limit of a YAML file. An API server accepts 1.5 MB for each object.
@@ -44,8 +44,8 @@ impl Stamp {
 }
 
 /// Reads a regular file that has at most `limit` bytes.
-pub fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>, Problem> {
-    let problem = |message: String| Problem { place: file.display().to_string(), message };
+pub fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>, SourceError> {
+    let problem = |message: String| SourceError { place: file.display().to_string(), message };
     let metadata = fs::metadata(file).map_err(|error| problem(read_failure(file, &error)))?;
     if metadata.len() > limit {
         let size_mib = metadata.len() / MIB;
@@ -60,9 +60,10 @@ pub fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>, Problem> {
     fs::read(file).map_err(|error| problem(read_failure(file, &error)))
 }
 
-pub fn read_text(file: &Path, limit: u64) -> Result<String, Problem> {
+pub fn read_text(file: &Path, limit: u64) -> Result<String, SourceError> {
     let bytes = read_bytes(file, limit)?;
-    decode(&bytes).map_err(|error| Problem { place: file.display().to_string(), message: error.to_string() })
+    decode(&bytes)
+        .map_err(|error| SourceError { place: file.display().to_string(), message: error.to_string() })
 }
 
 /// Reads YAML text from a stream, and stops as soon as it exceeds [`MAX_FILE_BYTES`].

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use sluice_crds::{ConfigMapList, MAX_FEED_BYTES, XdpAddressSet};
-use sluice_index::{Object, Problem};
+use sluice_index::{Object, SourceError};
 use sluice_policy::ListRef;
 use sluice_sets::{AddressList, ListState, is_blank, read_columns, read_database, unpack};
 
@@ -81,9 +81,12 @@ impl Lists {
         self.files.keys().map(move |(file, _)| folder.join(file))
     }
 
-    pub fn problems(&self, folder: &Path) -> Vec<Problem> {
+    pub fn problems(&self, folder: &Path) -> Vec<SourceError> {
         let problems = self.files.iter().filter_map(|((file, _), (_, state))| {
-            Some(Problem { place: folder.join(file).display().to_string(), message: state.fault.clone()? })
+            Some(SourceError {
+                place: folder.join(file).display().to_string(),
+                message: state.fault.clone()?,
+            })
         });
         problems.collect()
     }

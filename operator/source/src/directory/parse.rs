@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sluice_crds::{API_VERSION, Kind, XdpLoadBalancer, nearest, object_schema, unknown_fields};
-use sluice_index::{Object, ObjectKey, Problem};
+use sluice_index::{Object, ObjectKey, SourceError};
 use sluice_plan::Fleet;
 
 use super::schema::{Mismatch, collect_mismatches, normalize};
@@ -23,7 +23,7 @@ pub struct Document {
 ///
 /// # Errors
 /// A syntax error, or else the problems of every object.
-pub fn parse_documents(file: &Path, text: &str) -> Result<Vec<Document>, Vec<Problem>> {
+pub fn parse_documents(file: &Path, text: &str) -> Result<Vec<Document>, Vec<SourceError>> {
     let mut pending = YamlFile::new(file, text).documents().map_err(|problem| vec![problem])?;
     pending.reverse();
     let is_kustomization = file.file_stem().is_some_and(|name| name == "kustomization");
@@ -47,11 +47,11 @@ pub fn parse_documents(file: &Path, text: &str) -> Result<Vec<Document>, Vec<Pro
 ///
 /// # Errors
 /// A syntax or type error, or else every invalid value.
-pub fn parse_fleet(file: &Path, text: &str) -> Result<Fleet, Vec<Problem>> {
+pub fn parse_fleet(file: &Path, text: &str) -> Result<Fleet, Vec<SourceError>> {
     let file = YamlFile::new(file, text);
     let config = file.parse().map_err(|problem| vec![problem])?;
     sluice_admit::admit_fleet(config).map_err(|errors| {
-        let problem = |error: sluice_admit::ValidationError| Problem {
+        let problem = |error: sluice_admit::ValidationError| SourceError {
             place: file.place(&error.path),
             message: file.with_hint(format!("{}: {}", error.path, error.message)),
         };
@@ -95,13 +95,13 @@ fn is_foreign(value: &Value, is_kustomization: bool) -> bool {
     }
 }
 
-fn parse_object(origin: Origin, mut value: Value) -> Result<Document, Vec<Problem>> {
+fn parse_object(origin: Origin, mut value: Value) -> Result<Document, Vec<SourceError>> {
     let key = object_key(&value).map_err(|(path, message)| vec![origin.problem(path, message)])?;
     remove_server_fields(&mut value);
     let unknown = unknown_fields(&value, key.kind).into_iter().map(|field| {
         origin.problem(&field.path, format!("{key}: unknown field {}: {}", field.path, field.advice()))
     });
-    let unknown: Vec<Problem> = unknown.collect();
+    let unknown: Vec<SourceError> = unknown.collect();
     if !unknown.is_empty() {
         return Err(unknown);
     }
@@ -191,7 +191,7 @@ struct Typed<'a> {
 }
 
 impl Typed<'_> {
-    fn read<T: DeserializeOwned>(&self) -> Result<T, Vec<Problem>> {
+    fn read<T: DeserializeOwned>(&self) -> Result<T, Vec<SourceError>> {
         serde_path_to_error::deserialize(self.value).map_err(|error| {
             let mut mismatches = Vec::new();
             collect_mismatches(self.value, object_schema(self.key.kind), "", &mut mismatches);

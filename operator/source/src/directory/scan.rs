@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use sluice_index::{Desired, Object, ObjectKey, Problem};
+use sluice_index::{Desired, Object, ObjectKey, SourceError};
 use sluice_plan::Fleet;
 use sluice_sets::is_blank;
 
@@ -62,7 +62,7 @@ struct FileState {
     is_filled: bool,
     /// The file has lost its contents. This is no problem for offline commands, which have no earlier version.
     is_emptied: bool,
-    problems: Vec<Problem>,
+    problems: Vec<SourceError>,
 }
 
 impl Directory {
@@ -127,7 +127,7 @@ impl Directory {
         self.started = true;
 
         let (mut objects, duplicates) = self.merge();
-        let mut problems: Vec<Problem> =
+        let mut problems: Vec<SourceError> =
             self.files.values().flat_map(|state| state.problems.clone()).collect();
         problems.extend(duplicates);
         problems.extend(self.keep_renamed(&mut objects));
@@ -161,7 +161,7 @@ impl Directory {
     }
 
     /// Keeps the objects that disappear while a new file is invalid, because that file may hold their replacements.
-    fn keep_renamed(&mut self, objects: &mut BTreeMap<ObjectKey, Arc<Object>>) -> Vec<Problem> {
+    fn keep_renamed(&mut self, objects: &mut BTreeMap<ObjectKey, Arc<Object>>) -> Vec<SourceError> {
         let is_new_and_invalid =
             |state: &FileState| !state.unread && !state.is_filled && !state.problems.is_empty();
         let mut problems = Vec::new();
@@ -169,7 +169,7 @@ impl Directory {
             self.files.iter().find(|(file, state)| !is_fleet(file) && is_new_and_invalid(state))
         {
             self.previous.retain(|key, _| !objects.contains_key(key));
-            problems.extend(self.previous.keys().map(|key| Problem {
+            problems.extend(self.previous.keys().map(|key| SourceError {
                 place: format!("the deletion of {key}"),
                 message: format!(
                     "waits because {} may hold its replacement: correct or remove that file",
@@ -195,7 +195,7 @@ impl Directory {
     /// Like [`Directory::read`], and also reports skipped files, empty files and blocked deletions, for the operator's status.
     pub(super) fn read_for_status(&mut self) -> io::Result<Desired> {
         let mut desired = self.read()?;
-        let problem = |file: &Path, message: &str| Problem {
+        let problem = |file: &Path, message: &str| SourceError {
             place: file.display().to_string(),
             message: message.to_owned(),
         };
@@ -210,7 +210,7 @@ impl Directory {
     }
 
     /// Names the files that hold policies but are not read.
-    pub fn skipped_files(&mut self) -> Vec<Problem> {
+    pub fn skipped_files(&mut self) -> Vec<SourceError> {
         self.skipped.refresh(&self.path);
         self.skipped.notes(&self.path)
     }
@@ -272,7 +272,7 @@ impl Directory {
 
     /// Collects the objects of all files, and reports duplicates. The file that already provides an object keeps it, even while
     /// that file is unread. Otherwise the first file in order wins.
-    fn merge(&mut self) -> (BTreeMap<ObjectKey, Arc<Object>>, Vec<Problem>) {
+    fn merge(&mut self) -> (BTreeMap<ObjectKey, Arc<Object>>, Vec<SourceError>) {
         let mut candidates = Vec::new();
         for (file, state) in &self.files {
             candidates.extend(state.objects.iter().map(|(key, object, _)| (file, key, object)));
@@ -287,7 +287,7 @@ impl Directory {
             if let Some(owner) = self.owners.get(key) {
                 let message =
                     format!("{key} is already in {}: rename or remove one of them", owner.display());
-                problems.push(Problem { place: file.display().to_string(), message });
+                problems.push(SourceError { place: file.display().to_string(), message });
                 continue;
             }
             self.owners.insert(key.clone(), file.clone());

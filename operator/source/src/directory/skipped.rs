@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use sluice_index::Problem;
+use sluice_index::SourceError;
 
 use super::file::{MAX_FILE_BYTES, Stamp, read_text};
 
@@ -36,14 +36,14 @@ impl SkippedFiles {
         }
     }
 
-    pub fn notes(&self, directory: &Path) -> Vec<Problem> {
+    pub fn notes(&self, directory: &Path) -> Vec<SourceError> {
         let note = |file: &PathBuf| {
             let message = if file.parent() == Some(directory) {
                 "is not read, because its extension is not in lower case: rename it"
             } else {
                 "is not read, because it is in a subfolder: move it to the policy directory itself"
             };
-            Problem { place: file.display().to_string(), message: message.to_owned() }
+            SourceError { place: file.display().to_string(), message: message.to_owned() }
         };
         self.0.iter().filter(|(_, inspected)| inspected.has_policy).map(|(file, _)| note(file)).collect()
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use notify::{RecursiveMode, Watcher};
-use sluice_index::{Desired, Problem};
+use sluice_index::{Desired, SourceError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -152,7 +152,7 @@ fn publish(directory: &mut Directory, sender: &watch::Sender<Arc<Desired>>) {
         // A missing directory does not imply that its policies were deleted, so the last valid state stays.
         Err(error) => sender.send_if_modified(|current| {
             let message = format!("the policy directory cannot be read: {error}");
-            let problem = Problem { place: "source".to_owned(), message };
+            let problem = SourceError { place: "source".to_owned(), message };
             let changed = !current.problems.contains(&problem);
             if changed {
                 let mut last_valid = (**current).clone();

@@ -4,7 +4,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
 use kube::{Api, Client, ResourceExt};
 use sluice_crds::{APPROVAL_ANNOTATION, Kind, XdpMitigation};
-use sluice_index::{Desired, Problem};
+use sluice_index::{Desired, SourceError};
 use tokio::sync::mpsc;
 
 use super::reflector::reflect;
@@ -28,7 +28,7 @@ impl Approvals {
                 Some(value @ ("approved" | "rejected")) => {
                     desired.approvals.insert(name, value == "approved");
                 }
-                Some(other) => desired.problems.push(Problem {
+                Some(other) => desired.problems.push(SourceError {
                     place: format!("{}/{name}", Kind::XdpMitigation),
                     message: format!(
                         "the annotation {APPROVAL_ANNOTATION} is {other:?}: write approved or rejected"

@@ -12,7 +12,7 @@ use kube::runtime::reflector::store::WriterDropped;
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
 use sluice_crds::{Kind, with_applied_empty_fields, with_applied_empty_selection};
-use sluice_index::{Desired, Object, ObjectKey, Problem};
+use sluice_index::{Desired, Object, ObjectKey, SourceError};
 use tokio::sync::{mpsc, watch};
 
 use super::client::short_watches;
@@ -100,7 +100,7 @@ impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> ObjectStore 
                 (Err(invalid), cached) => {
                     let message =
                         format!("cannot be read by this version of the operator: {}", invalid.error);
-                    desired.problems.push(Problem { place: key.to_string(), message });
+                    desired.problems.push(SourceError { place: key.to_string(), message });
                     let Some(cached) = cached else {
                         desired.unread.insert(key);
                         continue;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_crds::Kind;
-use sluice_flood::mitigation::{Mitigation, MitigationPhase};
+use sluice_flood::mitigation::{Mitigation, MitigationKind, MitigationPhase};
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::Defence;
 use sluice_proto::v1::AddressRule;
@@ -38,7 +38,7 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
         _ => String::new(),
     };
     let is_limit = record.is_limit() || pattern.defence() == Some(Defence::EchoLimit);
-    let node_count = record.armed_by.len() as u32;
+    let node_count = record.kind.armed_by().len() as u32;
     Some(AddressRule {
         kind: Kind::XdpMitigation.name().to_owned(),
         policy: record.name.clone(),
@@ -56,7 +56,9 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
 
 /// Returns the prefix under which the record names the address: as a banned source, or as one of a limit's heaviest.
 fn listing(record: &Mitigation, address: IpAddr) -> Option<IpNet> {
-    if record.listed.contains(&address) {
+    if let MitigationKind::Defence(defence) = &record.kind
+        && defence.banned.contains(&address)
+    {
         return Some(address.into());
     }
     record.breakdown.heaviest.iter().map(|heavy| heavy.prefix).find(|prefix| prefix.contains(&address))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_index::{Class, Snapshot};
+use sluice_index::{Class, Monotonic, Snapshot};
 use sluice_plan::BalancerPart;
 use sluice_policy::Balancer;
 use sluice_proto::exchange_of;
@@ -24,7 +24,7 @@ pub enum Exchange {
 pub type Exchanges = BTreeMap<String, BTreeMap<IpAddr, Exchange>>;
 
 /// Returns the result for each backend that has a weight. A node's exchange with its own address does not count.
-pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Exchanges {
+pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: Monotonic) -> Exchanges {
     let mut exchanges = Exchanges::new();
     for class in snapshot.classes.values() {
         for balancer in with_exchanges(class) {
@@ -54,7 +54,7 @@ pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Exchan
 }
 
 /// A node's results stay valid while its agent restarts.
-fn reports_exchanges(node: &NodeState, now: i64) -> bool {
+fn reports_exchanges(node: &NodeState, now: Monotonic) -> bool {
     node.greeted && !node.is_unreachable(now)
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_balance::leader::needing_first_report;
-use sluice_index::Snapshot;
+use sluice_index::{Monotonic, Snapshot};
 use sluice_proto::v1::VerdictStage;
 use sluice_status::{NodeRegistry, NodeState};
 
@@ -16,7 +16,7 @@ pub fn refusals(
     snapshot: &Snapshot,
     rings: &AllRings,
     registry: &NodeRegistry,
-    now: i64,
+    now: Monotonic,
 ) -> BTreeMap<String, BTreeMap<IpAddr, String>> {
     let mut all = BTreeMap::new();
     for balancer in &snapshot.balancers {

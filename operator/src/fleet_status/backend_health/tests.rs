@@ -64,7 +64,7 @@ fn word(backend: &str, healthy: bool) -> BackendHealth {
     }
 }
 
-fn say(registry: &mut NodeRegistry, node: &str, words: &[BackendHealth], now: i64) {
+fn say(registry: &mut NodeRegistry, node: &str, words: &[BackendHealth], now: Monotonic) {
     registry.connected(node, &Hello::default(), now);
     registry.report(node, &Report { backends: words.to_vec(), ..Report::default() }, now);
 }
@@ -73,17 +73,22 @@ fn say(registry: &mut NodeRegistry, node: &str, words: &[BackendHealth], now: i6
 fn book(words: &[(&str, bool)]) -> NodeRegistry {
     let mut registry = NodeRegistry::default();
     for (node, healthy) in words {
-        say(&mut registry, node, &[word(ONE, *healthy), word(OTHER, true)], 0);
+        say(&mut registry, node, &[word(ONE, *healthy), word(OTHER, true)], Monotonic(0));
     }
     registry
 }
 
-fn unhealthy(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Vec<IpAddr> {
+fn unhealthy(snapshot: &Snapshot, registry: &NodeRegistry, now: Monotonic) -> Vec<IpAddr> {
     unhealthy_beside(&AllRings::new(), snapshot, registry, now)
 }
 
 /// Returns the unhealthy backends, given these committed rings.
-fn unhealthy_beside(rings: &AllRings, snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Vec<IpAddr> {
+fn unhealthy_beside(
+    rings: &AllRings,
+    snapshot: &Snapshot,
+    registry: &NodeRegistry,
+    now: Monotonic,
+) -> Vec<IpAddr> {
     HealthVotes::count(snapshot, rings, registry, now).unhealthy.into_values().flatten().collect()
 }
 
@@ -92,7 +97,12 @@ fn half_of_the_checking_nodes_take_a_backend_out() {
     let nodes = ["a", "b", "c", "d"];
     let count = |down: usize| {
         let words: Vec<_> = (0..).zip(nodes).map(|(index, node)| (node, index >= down)).collect();
-        HealthVotes::count(&snapshot(balancer(true), true, &nodes), &AllRings::new(), &book(&words), 0)
+        HealthVotes::count(
+            &snapshot(balancer(true), true, &nodes),
+            &AllRings::new(),
+            &book(&words),
+            Monotonic(0),
+        )
     };
     assert!(count(1).unhealthy.is_empty());
     assert_eq!(count(2).unhealthy, [(UID.to_owned(), [ip(ONE)].into())].into());
@@ -105,13 +115,13 @@ fn a_node_that_reaches_no_backend_does_not_remove_any() {
     let snapshot = snapshot(balancer(true), true, &["lost", "edge"]);
     let all = |healthy| [ONE, OTHER, V6].map(|backend| word(backend, healthy));
     let mut registry = NodeRegistry::default();
-    say(&mut registry, "lost", &all(false), 0);
-    say(&mut registry, "edge", &all(true), 0);
-    assert!(unhealthy(&snapshot, &registry, 0).is_empty());
-    say(&mut registry, "edge", &[word(ONE, false)], 0);
-    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE)], "no node reaches it");
-    say(&mut registry, "edge", &[word(OTHER, false)], 0);
-    assert_eq!(unhealthy(&snapshot, &registry, 0), [ip(ONE), ip(OTHER)], "families are separate");
+    say(&mut registry, "lost", &all(false), Monotonic(0));
+    say(&mut registry, "edge", &all(true), Monotonic(0));
+    assert!(unhealthy(&snapshot, &registry, Monotonic(0)).is_empty());
+    say(&mut registry, "edge", &[word(ONE, false)], Monotonic(0));
+    assert_eq!(unhealthy(&snapshot, &registry, Monotonic(0)), [ip(ONE)], "no node reaches it");
+    say(&mut registry, "edge", &[word(OTHER, false)], Monotonic(0));
+    assert_eq!(unhealthy(&snapshot, &registry, Monotonic(0)), [ip(ONE), ip(OTHER)], "families are separate");
 }
 
 #[test]
@@ -123,8 +133,8 @@ fn a_backend_that_is_added_waits_for_its_first_passed_check_while_another_is_hea
     };
     let out = |rings: &AllRings, words: &[BackendHealth]| {
         let mut registry = NodeRegistry::default();
-        say(&mut registry, "a", words, 0);
-        unhealthy_beside(rings, &snapshot, &registry, 0)
+        say(&mut registry, "a", words, Monotonic(0));
+        unhealthy_beside(rings, &snapshot, &registry, Monotonic(0))
     };
     let added = rings(&[ONE]);
     assert_eq!(out(&added, &[word(OTHER, true)]), [ip(ONE)]);
@@ -134,8 +144,8 @@ fn a_backend_that_is_added_waits_for_its_first_passed_check_while_another_is_hea
         assert!(out(&known, &[word(OTHER, true)]).is_empty(), "in use, or the balancer is new");
     }
     let mut registry = NodeRegistry::default();
-    say(&mut registry, "a", &[word(OTHER, true)], 0);
-    let said = HealthVotes::count(&snapshot, &added, &registry, 0).of(UID, ip(ONE));
+    say(&mut registry, "a", &[word(OTHER, true)], Monotonic(0));
+    let said = HealthVotes::count(&snapshot, &added, &registry, Monotonic(0)).of(UID, ip(ONE));
     assert_eq!(said, Some((false, "no node has reached it yet".to_owned())));
 }
 
@@ -143,9 +153,9 @@ fn a_backend_that_is_added_waits_for_its_first_passed_check_while_another_is_hea
 #[test]
 fn a_restored_vote_is_dropped_unless_the_node_repeats_it() {
     let mut registry = NodeRegistry::default();
-    registry.await_reconnect("a", None, 0);
+    registry.await_reconnect("a", None, Monotonic(0));
     registry.restore_backend_health("a", &[BackendHealth { detail: String::new(), ..word(ONE, false) }]);
-    say(&mut registry, "a", &[word(OTHER, true)], 1);
+    say(&mut registry, "a", &[word(OTHER, true)], Monotonic(1));
     let words: Vec<&str> =
         registry.nodes()["a"].backends.keys().map(|(_, backend)| backend.as_str()).collect();
     assert_eq!(words, [OTHER]);
@@ -167,7 +177,7 @@ fn an_address_is_served_by_weighted_backends_of_its_family() {
 #[test]
 fn a_removed_check_marks_no_backend_unhealthy() {
     let (snapshot, book) = (snapshot(balancer(false), true, &["a"]), book(&[("a", false)]));
-    let votes = HealthVotes::count(&snapshot, &AllRings::new(), &book, 0);
+    let votes = HealthVotes::count(&snapshot, &AllRings::new(), &book, Monotonic(0));
     assert!(votes.unhealthy.is_empty());
     assert_eq!(votes.of(UID, ip(ONE)), None);
 }
@@ -190,9 +200,9 @@ fn a_check_that_is_added_again_starts_without_old_votes() {
             stage: VerdictStage::Programmed.into(),
             ..ResourceVerdict::default()
         };
-        book.verdicts("a", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, 0);
+        book.verdicts("a", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, Monotonic(0));
         forget_removed_checks(&mut book, &fleet_plan, "a");
-        unhealthy(&with_check, &book, 0)
+        unhealthy(&with_check, &book, Monotonic(0))
     };
     assert_eq!(confirm(&with_check, b"with"), [ip(ONE)]);
     assert!(confirm(&snapshot(balancer(false), true, &["a"]), b"without").is_empty());
@@ -201,7 +211,7 @@ fn a_check_that_is_added_again_starts_without_old_votes() {
 #[test]
 fn a_node_that_no_longer_balances_has_no_vote() {
     let snapshot = snapshot(balancer(true), false, &["a"]);
-    assert!(unhealthy(&snapshot, &book(&[("a", false)]), 0).is_empty());
+    assert!(unhealthy(&snapshot, &book(&[("a", false)]), Monotonic(0)).is_empty());
 }
 
 /// The first node to report may be one that is partitioned itself.
@@ -211,15 +221,19 @@ fn a_new_leader_starts_from_the_committed_backend_health() {
     for was_healthy in [true, false] {
         let mut registry = NodeRegistry::default();
         for node in ["a", "b", "c"] {
-            registry.await_reconnect(node, None, 0);
+            registry.await_reconnect(node, None, Monotonic(0));
             registry.restore_backend_health(node, &[word(ONE, was_healthy), word(OTHER, true)]);
         }
         let is_out_at = |registry: &NodeRegistry, now| !unhealthy(&snapshot, registry, now).is_empty();
-        let is_out = |registry: &NodeRegistry| is_out_at(registry, 1);
+        let is_out = |registry: &NodeRegistry| is_out_at(registry, Monotonic(1));
         assert_eq!(is_out(&registry), !was_healthy);
-        say(&mut registry, "a", &[word(ONE, !was_healthy)], 1);
+        say(&mut registry, "a", &[word(ONE, !was_healthy)], Monotonic(1));
         assert_eq!(is_out(&registry), !was_healthy, "one of three is not enough");
-        assert_eq!(is_out_at(&registry, 60_000), was_healthy, "the other nodes have not reconnected");
+        assert_eq!(
+            is_out_at(&registry, Monotonic(60_000)),
+            was_healthy,
+            "the other nodes have not reconnected"
+        );
     }
 }
 
@@ -227,11 +241,11 @@ fn a_new_leader_starts_from_the_committed_backend_health() {
 fn an_unreachable_nodes_vote_counts_only_without_other_votes() {
     let snapshot = snapshot(balancer(true), true, &["a", "b"]);
     let mut silent = book(&[("a", false)]);
-    silent.disconnected("a", 1);
-    assert_eq!(unhealthy(&snapshot, &silent, 1), [ip(ONE)], "its last vote counts");
+    silent.disconnected("a", Monotonic(1));
+    assert_eq!(unhealthy(&snapshot, &silent, Monotonic(1)), [ip(ONE)], "its last vote counts");
     let mut one_silent = book(&[("a", false), ("b", true)]);
-    one_silent.disconnected("a", 1);
-    assert!(unhealthy(&snapshot, &one_silent, 1).is_empty());
+    one_silent.disconnected("a", Monotonic(1));
+    assert!(unhealthy(&snapshot, &one_silent, Monotonic(1)).is_empty());
 }
 
 #[test]
@@ -240,10 +254,10 @@ fn a_service_is_checked_and_so_is_a_backend_that_has_left_it() {
     service.options.service = Some("web".to_owned());
     service.backends.remove(0);
     let mut snapshot = snapshot(service, true, &["a"]);
-    assert!(unhealthy(&snapshot, &book(&[("a", false)]), 0).is_empty());
+    assert!(unhealthy(&snapshot, &book(&[("a", false)]), Monotonic(0)).is_empty());
     snapshot.leaving_backends = [(UID.to_owned(), [ip(ONE)].into())].into();
-    assert_eq!(unhealthy(&snapshot, &book(&[("a", false)]), 0), [ip(ONE)]);
-    assert!(unhealthy(&snapshot, &book(&[("a", true)]), 0).is_empty());
+    assert_eq!(unhealthy(&snapshot, &book(&[("a", false)]), Monotonic(0)), [ip(ONE)]);
+    assert!(unhealthy(&snapshot, &book(&[("a", true)]), Monotonic(0)).is_empty());
 }
 
 #[test]
@@ -252,10 +266,10 @@ fn backends_of_both_families_that_serve_one_vip_share_a_quorum() {
     mixed.addresses.pop();
     let mut registry = NodeRegistry::default();
     for (node, reaches_v6) in [("a", true), ("b", false)] {
-        say(&mut registry, node, &[word(ONE, true), word(OTHER, true), word(V6, reaches_v6)], 0);
+        say(&mut registry, node, &[word(ONE, true), word(OTHER, true), word(V6, reaches_v6)], Monotonic(0));
     }
-    assert!(unhealthy(&snapshot(balancer(true), true, &["a", "b"]), &registry, 0).is_empty());
-    assert_eq!(unhealthy(&snapshot(mixed, true, &["a", "b"]), &registry, 0), [ip(V6)]);
+    assert!(unhealthy(&snapshot(balancer(true), true, &["a", "b"]), &registry, Monotonic(0)).is_empty());
+    assert_eq!(unhealthy(&snapshot(mixed, true, &["a", "b"]), &registry, Monotonic(0)), [ip(V6)]);
 }
 
 /// Returns a snapshot of an unchecked balancer whose backend `ONE` is the node `host`.
@@ -286,8 +300,8 @@ fn a_backend_whose_node_runs_the_balancer_on_no_interface_is_unhealthy() {
             ..ResourceVerdict::default()
         };
         let mut registry = book(&[("host", true)]);
-        registry.verdicts("host", &Verdicts { resources: vec![plan], ..Verdicts::default() }, 0);
-        let votes = HealthVotes::count(&with_backend_node(), &AllRings::new(), &registry, 0);
+        registry.verdicts("host", &Verdicts { resources: vec![plan], ..Verdicts::default() }, Monotonic(0));
+        let votes = HealthVotes::count(&with_backend_node(), &AllRings::new(), &registry, Monotonic(0));
         (votes.unhealthy.len(), votes.of(UID, ip(ONE)))
     };
     let message = "node host rejected the load balancer: InterfaceMissing: no eth1".to_owned();
@@ -302,15 +316,15 @@ fn a_new_leader_gives_no_slots_to_a_backend_before_its_node_reports() {
             .into()
     };
     let mut registry = NodeRegistry::default();
-    registry.await_reconnect("host", None, 0);
+    registry.await_reconnect("host", None, Monotonic(0));
     let out = |rings: &AllRings, now| unhealthy_beside(rings, &with_backend_node(), &registry, now);
-    assert_eq!(out(&rings(&[ip(ONE)]), 1), [ip(ONE)]);
-    assert!(out(&rings(&[]), 1).is_empty());
-    assert!(out(&rings(&[ip(ONE)]), 60_000).is_empty(), "the node is not coming back");
+    assert_eq!(out(&rings(&[ip(ONE)]), Monotonic(1)), [ip(ONE)]);
+    assert!(out(&rings(&[]), Monotonic(1)).is_empty());
+    assert!(out(&rings(&[ip(ONE)]), Monotonic(60_000)).is_empty(), "the node is not coming back");
     let draining =
         Snapshot { held_backends: [(UID.to_owned(), [ip(ONE)].into())].into(), ..with_backend_node() };
     assert!(
-        unhealthy_beside(&rings(&[ip(ONE)]), &draining, &registry, 1).is_empty(),
+        unhealthy_beside(&rings(&[ip(ONE)]), &draining, &registry, Monotonic(1)).is_empty(),
         "its drains must survive"
     );
 }
@@ -318,13 +332,13 @@ fn a_new_leader_gives_no_slots_to_a_backend_before_its_node_reports() {
 #[test]
 fn a_backend_that_has_replaced_all_others_does_not_wait_for_its_node() {
     let mut registry = NodeRegistry::default();
-    registry.await_reconnect("host", None, 0);
+    registry.await_reconnect("host", None, Monotonic(0));
     let mut replaced = balancer(false);
     replaced.backends.iter_mut().for_each(|backend| backend.weight = (backend.address != ip(OTHER)).into());
     let snapshot = Snapshot { balancers: vec![Arc::new(replaced)], ..with_backend_node() };
     let out = |unused: &[&str]| {
         let rings = repair_all(&Rings::new(), &balancer(false), &unused.iter().map(|one| ip(one)).collect());
-        unhealthy_beside(&[(UID.to_owned(), rings)].into(), &snapshot, &registry, 1)
+        unhealthy_beside(&[(UID.to_owned(), rings)].into(), &snapshot, &registry, Monotonic(1))
     };
     assert!(out(&[ONE]).is_empty(), "an empty ring would lose the open connections");
     assert_eq!(out(&[ONE, OTHER, V6]), [ip(ONE)], "the rings are empty already");
@@ -334,13 +348,14 @@ fn a_backend_that_has_replaced_all_others_does_not_wait_for_its_node() {
 fn backends_that_only_their_own_nodes_reach_are_reported_as_failing() {
     let snapshot = snapshot(balancer(true), true, &["one", "other"]);
     let failing = |registry: &NodeRegistry| {
-        HealthVotes::count(&snapshot, &AllRings::default(), registry, 0).failing_in_use(&balancer(true))
+        HealthVotes::count(&snapshot, &AllRings::default(), registry, Monotonic(0))
+            .failing_in_use(&balancer(true))
     };
     let mut registry = NodeRegistry::default();
-    say(&mut registry, "one", &[word(ONE, true), word(OTHER, false)], 0);
-    say(&mut registry, "other", &[word(ONE, false), word(OTHER, true)], 0);
+    say(&mut registry, "one", &[word(ONE, true), word(OTHER, false)], Monotonic(0));
+    say(&mut registry, "other", &[word(ONE, false), word(OTHER, true)], Monotonic(0));
     assert_eq!(failing(&registry).unwrap(), "1 of 2 nodes cannot reach backend 192.0.2.11: refused");
-    say(&mut registry, "other", &[word(ONE, true), word(OTHER, true)], 0);
+    say(&mut registry, "other", &[word(ONE, true), word(OTHER, true)], Monotonic(0));
     assert_eq!(failing(&registry), None, "the failing backend is out");
 }
 
@@ -351,18 +366,22 @@ fn a_service_awaits_the_first_check_of_a_returned_node_only_if_it_is_new() {
         let policies = vec![PolicyVerdict { uid: UID.to_owned(), stage, ..PolicyVerdict::default() }];
         let plan =
             ResourceVerdict { key: "plan".into(), hash: vec![0; 32], stage, policies, ..Default::default() };
-        registry.verdicts("a", &Verdicts { resources: vec![plan], ..Verdicts::default() }, loaded_at);
-        registry.connected("b", &Hello::default(), 0);
-        registry.disconnected("b", 0);
-        registry.connected("b", &Hello::default(), 10_000);
+        registry.verdicts(
+            "a",
+            &Verdicts { resources: vec![plan], ..Verdicts::default() },
+            Monotonic(loaded_at),
+        );
+        registry.connected("b", &Hello::default(), Monotonic(0));
+        registry.disconnected("b", Monotonic(0));
+        registry.connected("b", &Hello::default(), Monotonic(10_000));
         let state = ServiceState { policy_uid: UID.to_owned(), is_checking: true, ..ServiceState::default() };
         let services = Some(ServiceStates { services: vec![state], ..ServiceStates::default() });
-        registry.report("b", &Report { services, ..Report::default() }, 12_000);
+        registry.report("b", &Report { services, ..Report::default() }, Monotonic(12_000));
         let votes = HealthVotes::count(
             &snapshot(balancer(true), true, &["a", "b"]),
             &AllRings::new(),
             &registry,
-            12_000,
+            Monotonic(12_000),
         );
         assert_eq!(votes.awaits_first_check(UID), is_awaited);
     }

@@ -12,23 +12,23 @@ use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, VerdictStage, Verd
 
 use super::*;
 
-fn back(since: i64) -> Newest {
+fn back(since: Monotonic) -> Newest {
     Newest { since, again: false, goes_back: true, halted: false, held: None, max_rejects: 0 }
 }
 
-fn held(since: i64) -> Newest {
+fn held(since: Monotonic) -> Newest {
     Newest { held: Some(since), ..back(since) }
 }
 
-fn again(since: i64) -> Newest {
+fn again(since: Monotonic) -> Newest {
     Newest { again: true, ..back(since) }
 }
 
-fn stays(since: i64) -> Newest {
+fn stays(since: Monotonic) -> Newest {
     Newest { goes_back: false, ..back(since) }
 }
 
-fn halted(since: i64) -> Newest {
+fn halted(since: Monotonic) -> Newest {
     Newest { halted: true, ..stays(since) }
 }
 
@@ -36,19 +36,43 @@ fn halted(since: i64) -> Newest {
 fn a_rejection_is_attributed_to_as_few_versions_as_possible() {
     // The expected result for a and for b: blamed (!), ambiguous (?) or pending (-).
     let cases = [
-        ("the latest that can be rolled back", vec![back(1), back(2)], "-?"),
-        ("one of two that began together", vec![back(1), back(1)], "-?"),
-        ("not one without automatic rollback", vec![back(1), stays(2)], "?-"),
-        ("not a removal or a halted one that began with it", vec![back(1), halted(1)], "?-"),
-        ("the one that was halted before the other began", vec![halted(1), back(2)], "?-"),
-        ("all, if none can be rolled back", vec![stays(1), halted(2)], "??"),
-        ("not one that was enforced before the other began", vec![back(2), held(1)], "!-"),
-        ("not one that was enforced later, but that is ambiguous", vec![back(1), held(2)], "?-"),
-        ("the latest, if all were enforced", vec![held(1), held(2)], "-!"),
-        ("not a retried one, if another can still be retried", vec![again(2), back(1)], "-?"),
-        ("a retried one, if the other was enforced before", vec![again(2), held(1)], "!-"),
-        ("the latest, if all were retried", vec![again(1), again(2)], "-?"),
-        ("the only one", vec![back(1)], "!"),
+        ("the latest that can be rolled back", vec![back(Monotonic(1)), back(Monotonic(2))], "-?"),
+        ("one of two that began together", vec![back(Monotonic(1)), back(Monotonic(1))], "-?"),
+        ("not one without automatic rollback", vec![back(Monotonic(1)), stays(Monotonic(2))], "?-"),
+        (
+            "not a removal or a halted one that began with it",
+            vec![back(Monotonic(1)), halted(Monotonic(1))],
+            "?-",
+        ),
+        (
+            "the one that was halted before the other began",
+            vec![halted(Monotonic(1)), back(Monotonic(2))],
+            "?-",
+        ),
+        ("all, if none can be rolled back", vec![stays(Monotonic(1)), halted(Monotonic(2))], "??"),
+        (
+            "not one that was enforced before the other began",
+            vec![back(Monotonic(2)), held(Monotonic(1))],
+            "!-",
+        ),
+        (
+            "not one that was enforced later, but that is ambiguous",
+            vec![back(Monotonic(1)), held(Monotonic(2))],
+            "?-",
+        ),
+        ("the latest, if all were enforced", vec![held(Monotonic(1)), held(Monotonic(2))], "-!"),
+        (
+            "not a retried one, if another can still be retried",
+            vec![again(Monotonic(2)), back(Monotonic(1))],
+            "-?",
+        ),
+        (
+            "a retried one, if the other was enforced before",
+            vec![again(Monotonic(2)), held(Monotonic(1))],
+            "!-",
+        ),
+        ("the latest, if all were retried", vec![again(Monotonic(1)), again(Monotonic(2))], "-?"),
+        ("the only one", vec![back(Monotonic(1))], "!"),
     ];
     for (why, versions, expected) in cases {
         let suspects: Vec<(&str, Newest)> = ["a", "b"].into_iter().zip(versions).collect();
@@ -82,8 +106,8 @@ fn a_rejection_of_all_policies_on_an_interface_is_attributed_to_the_newest() {
         ..ResourceVerdict::default()
     };
     let mut registry = NodeRegistry::default();
-    registry.connected("edge-1", &Hello::default(), 0);
-    registry.verdicts("edge-1", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, 0);
+    registry.connected("edge-1", &Hello::default(), Monotonic(0));
+    registry.verdicts("edge-1", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, Monotonic(0));
     let words = |plan: Hash, versions: [Newest; 2]| {
         let due = |newest| {
             let expected =
@@ -92,18 +116,25 @@ fn a_rejection_of_all_policies_on_an_interface_is_attributed_to_the_newest() {
         };
         let due =
             RolloutTargets(["a".to_owned(), "b".to_owned()].into_iter().zip(versions.map(due)).collect());
-        due.observations(&registry, 1).into_values().map(|seen| seen[0].state.clone()).collect::<Vec<_>>()
+        due.observations(&registry, Monotonic(1))
+            .into_values()
+            .map(|seen| seen[0].state.clone())
+            .collect::<Vec<_>>()
     };
     let refuses = NodePhase::Rejected("NativeRefused: ".to_owned());
-    assert_eq!(words(plan, [held(1), back(2)]), [NodePhase::Pending, refuses.clone()]);
+    assert_eq!(words(plan, [held(Monotonic(1)), back(Monotonic(2))]), [NodePhase::Pending, refuses.clone()]);
     let next = Hash::of(b"without b");
     assert_eq!(
-        words(next, [held(1), back(2)]),
+        words(next, [held(Monotonic(1)), back(Monotonic(2))]),
         [NodePhase::Pending, NodePhase::Pending],
         "it was another plan"
     );
-    let bears = Newest { max_rejects: 1, ..back(3) };
-    assert_eq!(words(plan, [back(2), bears]), [refuses.clone(), refuses], "b tolerates a rejection");
+    let bears = Newest { max_rejects: 1, ..back(Monotonic(3)) };
+    assert_eq!(
+        words(plan, [back(Monotonic(2)), bears]),
+        [refuses.clone(), refuses],
+        "b tolerates a rejection"
+    );
 }
 
 const NODES: [&str; 4] = ["edge-1", "edge-2", "edge-3", "edge-4"];
@@ -140,7 +171,7 @@ fn phases(bad: &BTreeSet<&str>) -> Vec<Phase> {
     index.update(desired());
     let (mut in_force, mut answered) = (BTreeMap::new(), BTreeMap::new());
     for turn in 1..400 {
-        index.begin_rollouts(turn * 100);
+        index.begin_rollouts(Monotonic(turn * 100));
         let snapshot = index.snapshot();
         index.set_active([], snapshot.filters.iter().map(AsRef::as_ref));
         for (_, node) in (1_i64..).zip(NODES).filter(|(capabilities, _)| turn % capabilities == 0) {
@@ -169,7 +200,7 @@ fn phases(bad: &BTreeSet<&str>) -> Vec<Phase> {
             });
             (uid.as_str(), said.collect())
         });
-        index.observe_rollouts(&attribute_rejections(all.collect()), turn * 100);
+        index.observe_rollouts(&attribute_rejections(all.collect()), Monotonic(turn * 100));
     }
     let rolling = index.state().entries.values().filter_map(|entry| entry.rollout.as_ref());
     rolling.map(|rolling| rolling.progress.phase.clone()).collect()
@@ -202,7 +233,7 @@ fn a_rollout_ignores_a_down_node_unless_it_is_to_blame_or_no_other_is_left() {
     });
     for (states, left) in [
         ([Pending, Unreachable(None)], 1),
-        ([Pending, Unreachable(Some(5))], 2),
+        ([Pending, Unreachable(Some(Monotonic(5)))], 2),
         ([Unreachable(None), Unreachable(None)], 2),
     ] {
         let observe = |(name, state)| NodeObservation {

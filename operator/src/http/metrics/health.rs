@@ -6,30 +6,33 @@ use std::fmt;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use sluice_problem::Reason;
 use sluice_telemetry::label_value;
 
-use crate::clock::monotonic_ms;
+use crate::clock::monotonic_now;
 use crate::fleet_status::FleetStatus;
 use crate::health::{self, Subject};
 
 type Labels = Vec<(&'static str, String)>;
 
 pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
-    let health = health::of_fleet(fleet_status, monotonic_ms());
-    let ready =
-        health.readiness.iter().map(|(subject, is_ready, why)| (labels(subject, why), i64::from(*is_ready)));
+    let health = health::of_fleet(fleet_status, monotonic_now());
+    let ready = health
+        .readiness
+        .iter()
+        .map(|ready| (labels(&ready.subject, ready.reason), i64::from(ready.is_ready)));
     gauges(encoder, "ready", "1 if the object, node or Service is Ready", ready.collect())?;
     let problems = health.problems.iter().map(|problem| {
-        let mut labels = labels(&problem.subject, &problem.reason);
+        let mut labels = labels(&problem.subject, problem.reason);
         labels.push(("state", problem.state.to_string()));
         (labels, 1)
     });
     gauges(encoder, "problem", "1 for each current problem", problems.collect())
 }
 
-fn labels(subject: &Subject, reason: &str) -> Labels {
+fn labels(subject: &Subject, reason: Reason) -> Labels {
     let [kind, namespace, name] = subject.parts();
-    let labels = [("kind", kind), ("namespace", namespace), ("name", name), ("reason", reason)];
+    let labels = [("kind", kind), ("namespace", namespace), ("name", name), ("reason", reason.name())];
     labels.map(|(label, value)| (label, label_value(value))).into()
 }
 

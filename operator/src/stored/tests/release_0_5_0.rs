@@ -69,13 +69,16 @@ async fn the_sets_feeds_and_timetable_open_whole() {
 async fn the_mitigations_open_whole() {
     let mitigations = whole_mitigations(&released_store("0.5.0").await);
     let limit_at = |target: &str| {
-        mitigations.iter().find(|one| one.target.addr().to_string() == target && one.limit.is_some()).unwrap()
+        mitigations.iter().find(|one| one.target.addr().to_string() == target && one.is_limit()).unwrap()
     };
     let [doubt, approved, stated] = ["198.19.9.1", "198.19.10.1", "198.19.11.1"].map(limit_at);
     assert_eq!((doubt.phase, doubt.is_doubtful), (MitigationPhase::Doubtful, true));
     assert_eq!((approved.phase, approved.is_approved), (MitigationPhase::Enforced, true));
-    assert_eq!((stated.phase, stated.limit), (MitigationPhase::Enforced, Some(STATED_LIMIT)));
-    assert_eq!(stated.armed_by.len(), 2);
+    assert_eq!(
+        (stated.phase, stated.kind.limit().map(|limit| limit.rate)),
+        (MitigationPhase::Enforced, Some(STATED_LIMIT))
+    );
+    assert_eq!(stated.kind.armed_by().len(), 2);
 
     let of = |vector: &str| mitigations.iter().find(|one| one.vector() == vector).unwrap();
     assert_eq!(of("ssdp-amplification").phase, MitigationPhase::Rejected);
@@ -130,7 +133,7 @@ async fn the_standby_section_opens_whole() {
         samples_per_second: 4000,
         capacities: vec![capacity("198.19.11.0/24", 7011..=7011, STATED_LIMIT), of_balancer],
         needs_approval: false,
-        approved: vec![capacity("198.19.10.1/32", 7010..=7010, approved.limit.unwrap())],
+        approved: vec![capacity("198.19.10.1/32", 7010..=7010, approved.kind.limit().unwrap().rate)],
     };
     let (review, ddos): (Vec<_>, Vec<_>) =
         whole_plan(&store, "edge-1").standby.into_iter().partition(|one| one.needs_approval);

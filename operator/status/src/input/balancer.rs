@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use sluice_crds::BackendHealth;
+use sluice_problem::Problem;
 
 #[derive(Clone, Debug, Default)]
 pub struct BalancerInfo {
@@ -43,8 +44,8 @@ pub struct BalancerInfo {
     pub conflict: Option<String>,
     /// A VIP and its announcing node, which has neither a pod of this Local Service nor a tunnel to one.
     pub stranded: Option<(IpAddr, String)>,
-    /// The reason and the message for a VIP that is meant for a LAN or a BGP peer, and that no node or an outdated node announces.
-    pub unannounced: Option<(&'static str, String)>,
+    /// The problem for a VIP that is meant for a LAN or a BGP peer, and that no node or an outdated node announces.
+    pub unannounced: Option<Problem>,
     /// If no node is selected, describes a node that would be selected without its exclusion label.
     pub exclusion: Option<String>,
     /// A VIP that has a blackhole route.

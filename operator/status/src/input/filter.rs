@@ -1,9 +1,9 @@
 //! Status input of an XdpFilter.
 
-use sluice_crds::reason;
 use sluice_index::rollout::{Phase, RolloutSummary};
 use sluice_lint::Warning;
 use sluice_policy::{Mode, Share};
+use sluice_problem::{Problem, Reason};
 
 #[derive(Clone, Debug, Default)]
 pub struct FilterInfo {
@@ -31,16 +31,16 @@ pub struct RolloutInfo {
 }
 
 impl RolloutInfo {
-    /// Returns the condition reason and message of a rollout that is not done.
-    pub(crate) fn unfinished_condition(&self) -> Option<(&'static str, String)> {
+    /// Returns the problem of a rollout that is not done.
+    pub(crate) fn unfinished_condition(&self) -> Option<Problem> {
         let reason = match self.summary.phase {
-            Phase::Advancing | Phase::Holding { .. } => reason::ROLLING_OUT,
-            Phase::Paused => reason::PAUSED,
-            Phase::Halted(_) => reason::HALTED,
-            Phase::RolledBack(_) => reason::ROLLED_BACK,
+            Phase::Advancing | Phase::Holding { .. } => Reason::RollingOut,
+            Phase::Paused => Reason::Paused,
+            Phase::Halted(_) => Reason::Halted,
+            Phase::RolledBack(_) => Reason::RolledBack,
             Phase::Done => return None,
         };
-        Some((reason, self.message()))
+        Some(Problem::new(reason, self.message()))
     }
 
     /// Whether the object was deleted, so that the waves remove the filter.
@@ -60,7 +60,7 @@ impl RolloutInfo {
             Phase::Advancing | Phase::Holding { .. } => format!("wave {}: {message}", self.wave()),
             _ => message.clone(),
         };
-        if let Some(until) = until.and_then(|until| jiff::Timestamp::from_millisecond(until).ok()) {
+        if let Some(until) = until.and_then(|until| jiff::Timestamp::from_millisecond(until.0).ok()) {
             progress.push_str(&format!(" until {until:.0}"));
         }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_crds::MAX_STATUS_SESSIONS;
+use sluice_index::Monotonic;
 use sluice_policy::BgpPeer;
 use sluice_proto::v1::BgpSession;
 
@@ -18,7 +19,7 @@ pub struct BgpSessions<'a> {
 }
 
 impl<'a> BgpSessions<'a> {
-    pub fn of(registry: &'a NodeRegistry, now: i64) -> BgpSessions<'a> {
+    pub fn of(registry: &'a NodeRegistry, now: Monotonic) -> BgpSessions<'a> {
         let mut sessions = BgpSessions::default();
         for (name, node) in registry.nodes().iter().filter(|(_, node)| !node.is_unreachable(now)) {
             for session in node.bgp.iter() {

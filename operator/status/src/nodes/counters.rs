@@ -73,6 +73,7 @@ impl Sums {
 
 #[cfg(test)]
 mod tests {
+    use sluice_index::Monotonic;
     use sluice_proto::v1::{CounterSample, Hello, Report};
 
     use super::*;
@@ -110,12 +111,12 @@ mod tests {
     #[test]
     fn drop_ratio_survives_a_reconnect() {
         let mut registry = NodeRegistry::default();
-        registry.connected("a", &hello("boot"), 0);
-        registry.report("a", &first(1_000, &[("flood", 100, 0)]), 1_000);
-        registry.report("a", &report(2_000, &[("flood", 300, 200)]), 2_000);
-        registry.disconnected("a", 2_500);
-        registry.connected("a", &hello("boot"), 3_000);
-        registry.report("a", &first(4_000, &[("flood", 700, 0)]), 4_000);
+        registry.connected("a", &hello("boot"), Monotonic(0));
+        registry.report("a", &first(1_000, &[("flood", 100, 0)]), Monotonic(1_000));
+        registry.report("a", &report(2_000, &[("flood", 300, 200)]), Monotonic(2_000));
+        registry.disconnected("a", Monotonic(2_500));
+        registry.connected("a", &hello("boot"), Monotonic(3_000));
+        registry.report("a", &first(4_000, &[("flood", 700, 0)]), Monotonic(4_000));
         let node = &registry.nodes()["a"];
         let dropped: f64 = node.counters.values().map(|total| total.packets_per_second).sum();
         assert_eq!((node.packets_per_second, dropped), (1_000.0, 200.0));
@@ -124,11 +125,11 @@ mod tests {
     #[test]
     fn rates_after_a_long_disconnect_cover_the_whole_gap() {
         let mut registry = NodeRegistry::default();
-        registry.connected("a", &hello("boot"), 0);
-        registry.report("a", &first(1_000, &[("flood", 100, 0)]), 1_000);
-        registry.disconnected("a", 1_500);
-        registry.connected("a", &hello("boot"), 3_600_000);
-        registry.report("a", &first(3_601_000, &[("flood", 360_100, 0)]), 3_601_000);
+        registry.connected("a", &hello("boot"), Monotonic(0));
+        registry.report("a", &first(1_000, &[("flood", 100, 0)]), Monotonic(1_000));
+        registry.disconnected("a", Monotonic(1_500));
+        registry.connected("a", &hello("boot"), Monotonic(3_600_000));
+        registry.report("a", &first(3_601_000, &[("flood", 360_100, 0)]), Monotonic(3_601_000));
         let node = &registry.nodes()["a"];
         let dropped: f64 = node.counters.values().map(|total| total.packets_per_second).sum();
         assert_eq!((node.packets_per_second, dropped), (1_000.0, 100.0));
@@ -138,15 +139,15 @@ mod tests {
     fn removed_counter_is_forgotten_on_the_next_stream() {
         let mut registry = NodeRegistry::default();
         for node in ["a", "b"] {
-            registry.connected(node, &hello("boot"), 0);
-            registry.report(node, &first(0, &[]), 1_000);
-            registry.report(node, &report(9, &[("ban", 5, 5), ("flood", 4, 4)]), 2_000);
+            registry.connected(node, &hello("boot"), Monotonic(0));
+            registry.report(node, &first(0, &[]), Monotonic(1_000));
+            registry.report(node, &report(9, &[("ban", 5, 5), ("flood", 4, 4)]), Monotonic(2_000));
         }
-        registry.report("a", &report(10, &[("flood", 5, 1)]), 3_000);
+        registry.report("a", &report(10, &[("flood", 5, 1)]), Monotonic(3_000));
         assert_eq!(names(&registry.nodes()["a"].counters), ["ban", "flood"], "it only stands still");
         for (node, left) in [("a", vec!["ban", "flood"]), ("b", vec!["flood"])] {
-            registry.connected(node, &hello("boot"), 4_000);
-            registry.report(node, &first(11, &[("flood", 6, 0)]), 5_000);
+            registry.connected(node, &hello("boot"), Monotonic(4_000));
+            registry.report(node, &first(11, &[("flood", 6, 0)]), Monotonic(5_000));
             assert_eq!(names(&registry.nodes()[node].counters), ["flood"]);
             assert_eq!(names(registry.totals()), left, "after {node}");
         }
@@ -158,14 +159,14 @@ mod tests {
         let sum =
             |registry: &NodeRegistry| registry.totals().values().map(|total| total.packets).sum::<u64>();
         for node in ["a", "b"] {
-            registry.connected(node, &hello("before"), 0);
-            registry.report(node, &first(5_000, &[("flood", 1_000, 0)]), 1_000);
-            registry.report(node, &report(5_100, &[("flood", 1_030, 30)]), 2_000);
+            registry.connected(node, &hello("before"), Monotonic(0));
+            registry.report(node, &first(5_000, &[("flood", 1_000, 0)]), Monotonic(1_000));
+            registry.report(node, &report(5_100, &[("flood", 1_030, 30)]), Monotonic(2_000));
         }
         assert_eq!(sum(&registry), 60, "what was before is not of this replica's time");
-        registry.connected("a", &hello("after"), 60_000);
+        registry.connected("a", &hello("after"), Monotonic(60_000));
         assert_eq!(registry.nodes()["a"].counters.values().next(), Some(&Total::default()));
-        registry.report("a", &first(7_000, &[("flood", 2_000, 0)]), 61_000);
+        registry.report("a", &first(7_000, &[("flood", 2_000, 0)]), Monotonic(61_000));
         assert_eq!(sum(&registry), 2_060, "a kernel counts from 0");
         registry.forget("b");
         assert_eq!(sum(&registry), 2_060);

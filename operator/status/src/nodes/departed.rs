@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sluice_index::Monotonic;
 use sluice_policy::{BgpPeer, ObjectRef};
 use sluice_proto::v1::BgpSession;
 
@@ -26,7 +27,7 @@ struct DepartedNode<'a> {
 }
 
 impl<'a> Departed<'a> {
-    pub fn of(registry: &'a NodeRegistry, now: i64) -> Departed<'a> {
+    pub fn of(registry: &'a NodeRegistry, now: Monotonic) -> Departed<'a> {
         let unreachable = registry.nodes().iter().filter(|(_, state)| state.is_unreachable(now));
         let nodes =
             unreachable.map(|(name, state)| DepartedNode { name, state, away_ms: now - state.last_seen });
@@ -86,9 +87,10 @@ mod tests {
         let peer = XdpBgpPeer::new("border", serde_json::from_value(spec).unwrap());
         let peers = [Arc::new(sluice_admit::admit_bgp_peer(&peer).unwrap())];
         let mut standby = NodeState::default();
-        standby.policies =
-            standby.policies.next([PolicyVerdict { generation: 1, ..Default::default() }].into(), 0);
-        let layer2 = crate::Layer2State { announced: [(vip, 0)].into(), ..Default::default() };
+        standby.policies = standby
+            .policies
+            .next([PolicyVerdict { generation: 1, ..Default::default() }].into(), Monotonic(0));
+        let layer2 = crate::Layer2State { announced: [(vip, Monotonic(0))].into(), ..Default::default() };
         let owner = NodeState { layer2: layer2.into(), ..standby.clone() };
         let IpAddr::V4(announced) = vip else { panic!("an IPv4 VIP") };
         let routes =

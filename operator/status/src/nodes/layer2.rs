@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use sluice_crds::reason;
-use sluice_index::Snapshot;
+use sluice_index::{Monotonic, Snapshot};
 use sluice_policy::{AddressPool, ObjectRef};
+use sluice_problem::{Problem, Reason};
 
 use crate::nodes::bgp::BgpSessions;
 use crate::nodes::departed::Departed;
@@ -34,7 +34,7 @@ pub struct Announcers<'a> {
 }
 
 impl<'a> Announcers<'a> {
-    pub fn of(registry: &'a NodeRegistry, now: i64) -> Announcers<'a> {
+    pub fn of(registry: &'a NodeRegistry, now: Monotonic) -> Announcers<'a> {
         let mut announcers = Announcers {
             bgp: BgpSessions::of(registry, now),
             departed: Departed::of(registry, now),
@@ -51,11 +51,11 @@ impl<'a> Announcers<'a> {
         announcers
     }
 
-    fn add_node(&mut self, name: &'a str, node: &'a NodeState, now: i64) {
+    fn add_node(&mut self, name: &'a str, node: &'a NodeState, now: Monotonic) {
         let has_recent_report = node.connected && now - node.last_report < HANDOVER_MS;
         for (vip, announced_since) in &node.layer2.announced {
             self.nodes.entry(*vip).or_insert(name);
-            if has_recent_report && now - announced_since > LASTING_OWNER_MS {
+            if has_recent_report && now - *announced_since > LASTING_OWNER_MS {
                 self.lasting_owners.entry(*vip).or_default().push(name);
             }
         }
@@ -75,14 +75,14 @@ impl<'a> Announcers<'a> {
         vips.iter().filter_map(|vip| Some((*vip, (*self.nodes.get(vip)?).to_owned()))).collect()
     }
 
-    /// Returns a reason and a message if no node attracts a VIP's traffic. A VIP that is meant for neither a LAN nor a peer may have
+    /// Returns the problem if no node attracts a VIP's traffic. A VIP that is meant for neither a LAN nor a peer may have
     /// static routes.
-    pub fn unannounced(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<(&'static str, String)> {
+    pub fn unannounced(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<Problem> {
         if self.nodes.contains_key(&vip) {
             return None;
         }
         if let Some(message) = self.obstacle(vip, snapshot) {
-            return Some((reason::NOT_ANNOUNCED, message));
+            return Some(Problem::new(Reason::NotAnnounced, message));
         }
 
         let has_peer = || snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip));
@@ -95,23 +95,18 @@ impl<'a> Announcers<'a> {
              and the agents' logs"
         );
         // Each election takes a moment, which must not cause a warning.
-        Some((reason::PENDING, message))
+        Some(Problem::new(Reason::Pending, message))
     }
 
-    /// Returns a reason and a message if a node that has missed an edit of the load balancer may still attract the VIP's traffic.
-    pub fn outdated(
-        &self,
-        vip: IpAddr,
-        balancer: &ObjectRef,
-        snapshot: &Snapshot,
-    ) -> Option<(&'static str, String)> {
+    /// Returns the problem if a node that has missed an edit of the load balancer may still attract the VIP's traffic.
+    pub fn outdated(&self, vip: IpAddr, balancer: &ObjectRef, snapshot: &Snapshot) -> Option<Problem> {
         let node =
             self.departed.outdated(vip, self.nodes.contains_key(&vip), balancer, &snapshot.bgp_peers)?;
         let message = format!(
             "node {node} has missed this change and may still receive traffic for {vip}: waiting until its agent returns or its \
              announcement expires"
         );
-        Some((reason::PENDING, message))
+        Some(Problem::new(Reason::Pending, message))
     }
 
     /// Describes a known cause that keeps every node from announcing the VIP.
@@ -184,32 +179,35 @@ mod tests {
         let vip = IpAddr::from([192, 0, 2, 200]);
         let layer2 = Some(Layer2Report { announced: vec![vip.to_string()], ..Layer2Report::default() });
         let (mut registry, report) = (NodeRegistry::default(), Report { layer2, ..Report::default() });
-        ["a", "b"].into_iter().for_each(|name| registry.connected(name, &Hello::default(), 0));
+        ["a", "b"].into_iter().for_each(|name| registry.connected(name, &Hello::default(), Monotonic(0)));
         let mut conflict_at = |now, reporting: &[&str]| {
             for name in reporting {
                 registry.report(name, &report, now);
             }
             Announcers::of(&registry, now).conflict(&[vip])
         };
-        assert_eq!(conflict_at(0, &["a"]), None);
-        assert_eq!(conflict_at(20_000, &["a", "b"]), None);
+        assert_eq!(conflict_at(Monotonic(0), &["a"]), None);
+        assert_eq!(conflict_at(Monotonic(20_000), &["a", "b"]), None);
         assert!(
-            conflict_at(31_000, &["a", "b"]).unwrap().starts_with("nodes a and b both announce 192.0.2.200")
+            conflict_at(Monotonic(31_000), &["a", "b"])
+                .unwrap()
+                .starts_with("nodes a and b both announce 192.0.2.200")
         );
-        assert_eq!(conflict_at(37_000, &["b"]), None);
+        assert_eq!(conflict_at(Monotonic(37_000), &["b"]), None);
     }
 
     #[test]
     fn a_link_that_is_down_is_named_unless_another_node_announces() {
         let (vip, mut registry) = (IpAddr::from([192, 0, 2, 200]), NodeRegistry::default());
         let mut problem_after = |name, layer2| {
-            registry.connected(name, &Hello::default(), 0);
-            registry.report(name, &Report { layer2: Some(layer2), ..Report::default() }, 0);
-            Announcers::of(&registry, 0).unannounced(vip, &Snapshot::default())
+            registry.connected(name, &Hello::default(), Monotonic(0));
+            registry.report(name, &Report { layer2: Some(layer2), ..Report::default() }, Monotonic(0));
+            Announcers::of(&registry, Monotonic(0)).unannounced(vip, &Snapshot::default())
         };
         let links_down = [(vip.to_string(), "eth1".to_owned())].into();
-        let (why, message) = problem_after("a", Layer2Report { links_down, ..Default::default() }).unwrap();
-        assert!(why == reason::NOT_ANNOUNCED && message.contains("eth1 on node a is down"), "{message}");
+        let Problem { reason: why, message } =
+            problem_after("a", Layer2Report { links_down, ..Default::default() }).unwrap();
+        assert!(why == Reason::NotAnnounced && message.contains("eth1 on node a is down"), "{message}");
         let announced = vec![vip.to_string()];
         assert_eq!(problem_after("b", Layer2Report { announced, ..Default::default() }), None);
     }
@@ -218,11 +216,11 @@ mod tests {
     fn only_a_pool_that_turns_layer2_on_needs_an_announcer() {
         let (vip, registry) = (IpAddr::from([192, 0, 2, 200]), NodeRegistry::default());
         let ranges = vec![sluice_policy::AddressRange { first: vip, last: vip, is_prefix: false }];
-        for (layer2, expected) in [(Some(true), Some(reason::PENDING)), (Some(false), None), (None, None)] {
+        for (layer2, expected) in [(Some(true), Some(Reason::Pending)), (Some(false), None), (None, None)] {
             let pools = vec![AddressPool { ranges: ranges.clone(), layer2, ..AddressPool::default() }];
-            let found =
-                Announcers::of(&registry, 0).unannounced(vip, &Snapshot { pools, ..Snapshot::default() });
-            assert_eq!(found.map(|(why, _)| why), expected, "{layer2:?}");
+            let found = Announcers::of(&registry, Monotonic(0))
+                .unannounced(vip, &Snapshot { pools, ..Snapshot::default() });
+            assert_eq!(found.map(|problem| problem.reason), expected, "{layer2:?}");
         }
     }
 
@@ -232,13 +230,13 @@ mod tests {
         let mut registry = NodeRegistry::default();
         for name in ["a", "b"] {
             let layer2 = Some(Layer2Report { announced: vec![vip.to_string()], ..Layer2Report::default() });
-            registry.connected(name, &Hello::default(), 0);
-            registry.report(name, &Report { layer2, ..Report::default() }, 0);
-            registry.report(name, &Report::default(), 0);
+            registry.connected(name, &Hello::default(), Monotonic(0));
+            registry.report(name, &Report { layer2, ..Report::default() }, Monotonic(0));
+            registry.report(name, &Report::default(), Monotonic(0));
         }
-        registry.disconnected("a", 0);
-        assert_eq!(Announcers::of(&registry, 1).nodes(&[vip]), [(vip, "b".to_owned())]);
-        registry.disconnected("b", 0);
-        assert_eq!(Announcers::of(&registry, UNREACHABLE_MS + 1).nodes(&[vip]), []);
+        registry.disconnected("a", Monotonic(0));
+        assert_eq!(Announcers::of(&registry, Monotonic(1)).nodes(&[vip]), [(vip, "b".to_owned())]);
+        registry.disconnected("b", Monotonic(0));
+        assert_eq!(Announcers::of(&registry, Monotonic(UNREACHABLE_MS + 1)).nodes(&[vip]), []);
     }
 }

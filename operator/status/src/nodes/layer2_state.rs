@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use sluice_index::Monotonic;
 use sluice_proto::v1::Layer2Report;
 
 /// The length of a formatted MAC address.
@@ -14,7 +15,7 @@ pub(super) const MAX_INTERFACE_NAME_CHARS: usize = 15;
 #[derive(Debug, Default)]
 pub struct Layer2State {
     /// Each VIP that the node announces, with the time since which it has reported that.
-    pub(super) announced: BTreeMap<IpAddr, i64>,
+    pub(super) announced: BTreeMap<IpAddr, Monotonic>,
     /// Each VIP that is not free, with the MAC address of its user. That is empty for a network or broadcast address.
     pub(super) conflicts: Vec<(IpAddr, String)>,
     /// Each VIP that lies in the subnet of an interface that its load balancer does not select.
@@ -25,7 +26,7 @@ pub struct Layer2State {
 
 impl Layer2State {
     /// Returns the state after a report that arrives at `now`.
-    pub(super) fn after(&self, report: &Layer2Report, now: i64) -> Layer2State {
+    pub(super) fn after(&self, report: &Layer2Report, now: Monotonic) -> Layer2State {
         let announced = report.announced.iter().filter_map(|vip| vip.parse().ok());
         let conflicts = report.conflicts.iter().filter_map(|conflict| {
             Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_CHARS).collect()))

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use sluice_index::Monotonic;
 use sluice_plan::{Epoch, Hash};
+use sluice_problem::Problem;
 use sluice_proto::Support;
 use sluice_proto::v1::{self, CounterSample, NodeFacts, Report, VerdictStage};
 
@@ -54,14 +56,14 @@ pub struct NodeState {
     pub refusal: Option<String>,
     /// The boot id in the agent's last `Hello`.
     pub boot_id: String,
-    /// The time at which the node joined, in milliseconds, or 0 for an existing member.
-    pub joined: i64,
+    /// The time at which the node joined, or 0 for an existing member.
+    pub joined: Monotonic,
     /// When the agent last connected after the node had been unreachable or had rebooted.
-    pub returned: Option<i64>,
-    pub last_seen: i64,
+    pub returned: Option<Monotonic>,
+    pub last_seen: Monotonic,
     /// Without a connection, the node is unreachable after this time.
-    pub reconnect_deadline: i64,
-    pub last_report: i64,
+    pub reconnect_deadline: Monotonic,
+    pub last_report: Monotonic,
     /// The time of the last report's measurements, by the agent's clock. 0 if the agent does not report it.
     pub measured_at: i64,
     pub version: String,
@@ -72,16 +74,15 @@ pub struct NodeState {
     pub epoch: Option<Epoch>,
     /// The hash and stage of the plan in the kernel.
     pub plan: Option<(Hash, VerdictStage)>,
-    /// The start of a pending commit-confirm, in milliseconds. The node may still roll back anything that it applied since then.
-    pub unconfirmed_since: Option<i64>,
+    /// The start of a pending commit-confirm. The node may still roll back anything that it applied since then.
+    pub unconfirmed_since: Option<Monotonic>,
     /// The id of the node's request for a turn to reset its links, or 0.
     pub turn_request: u64,
     /// The size and cost of the node's largest program.
     pub program: Option<v1::ProgramSize>,
-    /// The hash, reason and detail of the last rejected plan.
-    pub rejected: Option<(Hash, String, String)>,
-    /// The uid of the policy that has caused `rejected`. Empty if no policy has.
-    pub rejected_policy: String,
+    /// The last rejected plan.
+    pub rejected: Option<RejectedResource>,
+
     /// Address sets, by name.
     pub sets: BTreeMap<String, SetOnNode>,
     pub policies: PolicyResults,
@@ -143,8 +144,8 @@ pub struct DriftOnNode {
     /// The location of the last occurrence. `repaired` tells whether the agent repaired it.
     pub place: String,
     pub repaired: bool,
-    /// The time of the last occurrence, in milliseconds.
-    pub(crate) at: i64,
+    /// The time of the last occurrence.
+    pub(crate) at: Monotonic,
     /// The agent's own count.
     pub(crate) counted: u64,
 }
@@ -155,8 +156,27 @@ pub struct SetOnNode {
     /// The hash of the contents that were read back.
     pub programmed: Option<Hash>,
     pub kernel_bytes: u64,
-    /// The hash, reason and detail of the last rejected contents.
-    pub rejected: Option<(Hash, String, String)>,
+    /// The last rejected contents.
+    pub rejected: Option<RejectedResource>,
+}
+
+/// A plan or an address set that an agent has rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RejectedResource {
+    pub hash: Hash,
+    pub problem: Problem,
+    /// The uid of the policy that is the cause.
+    pub policy: Option<String>,
+}
+
+impl RejectedResource {
+    fn of(hash: Hash, verdict: &v1::ResourceVerdict) -> RejectedResource {
+        RejectedResource {
+            hash,
+            problem: Problem::received(&verdict.reason, &verdict.detail),
+            policy: Some(verdict.rejected_policy.clone()).filter(|uid| !uid.is_empty()),
+        }
+    }
 }
 
 impl NodeState {
@@ -187,7 +207,7 @@ impl NodeState {
     }
 
     /// Whether the node has been disconnected for longer than its reconnect deadline.
-    pub fn is_unreachable(&self, now: i64) -> bool {
+    pub fn is_unreachable(&self, now: Monotonic) -> bool {
         !self.connected && now > self.reconnect_deadline
     }
 
@@ -202,12 +222,12 @@ impl NodeState {
     }
 
     /// Returns the time of its return, while it may still be catching up.
-    pub fn recent_return(&self, now: i64) -> Option<i64> {
-        self.returned.filter(|at| now - at < JOINING_MS)
+    pub fn recent_return(&self, now: Monotonic) -> Option<Monotonic> {
+        self.returned.filter(|at| now - *at < JOINING_MS)
     }
 
     /// Whether its rates are current. An agent sends no report while its node is idle.
-    pub fn has_rates(&self, now: i64) -> bool {
+    pub fn has_rates(&self, now: Monotonic) -> bool {
         now - self.last_report <= RATE_MS
     }
 
@@ -232,7 +252,7 @@ impl NodeState {
     }
 
     /// Returns the times at which the node becomes unreachable, its rates expire, and its time to join or to catch up ends.
-    pub(crate) fn deadlines(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = Monotonic> {
         let becomes_unreachable = if self.connected { None } else { Some(self.reconnect_deadline + 1) };
         let catching_up_ends = self.returned.map(|returned| returned + JOINING_MS);
         let rates_expire = self.last_report + RATE_MS + 1;
@@ -306,9 +326,9 @@ impl NodeState {
     }
 
     /// Records that the agent has rejected or rolled back the plan with this hash.
-    pub(crate) fn record_rejection(&mut self, hash: Hash, verdict: &v1::ResourceVerdict, now: i64) {
-        self.rejected = Some((hash, verdict.reason.clone(), verdict.detail.clone()));
-        self.rejected_policy.clone_from(&verdict.rejected_policy);
+    pub(crate) fn record_rejection(&mut self, hash: Hash, verdict: &v1::ResourceVerdict, now: Monotonic) {
+        self.rejected = Some(RejectedResource::of(hash, verdict));
+
         if verdict.lost {
             self.plan = None;
             // The node had a plan, so it must not be treated as joining and left out of Ready.
@@ -320,9 +340,9 @@ impl NodeState {
 
 impl DriftOnNode {
     /// Records reported drift. An agent repeats its count on each stream, and starts at 1 again after a restart.
-    pub(crate) fn record(&mut self, drift: &v1::Drift, now: i64) {
+    pub(crate) fn record(&mut self, drift: &v1::Drift, now: Monotonic) {
         let age_ms = i64::try_from(drift.age_ms).unwrap_or(i64::MAX);
-        let at = now.saturating_sub(age_ms);
+        let at = now - age_ms;
         let count_has_grown = self.counted > 0 && drift.count > self.counted;
         let is_new = count_has_grown || at > self.at + DRIFT_TIME_TOLERANCE_MS;
         if is_new && age_ms <= MAX_DRIFT_AGE_MS {
@@ -343,7 +363,7 @@ impl SetOnNode {
                     SetOnNode { programmed: Some(hash), kernel_bytes: verdict.kernel_bytes, rejected: None };
             }
             VerdictStage::Rejected | VerdictStage::RolledBack => {
-                self.rejected = Some((hash, verdict.reason.clone(), verdict.detail.clone()));
+                self.rejected = Some(RejectedResource::of(hash, verdict));
             }
             VerdictStage::Accepted | VerdictStage::Unspecified => {}
         }

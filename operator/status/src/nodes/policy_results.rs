@@ -5,18 +5,17 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use sluice_index::Monotonic;
 use sluice_plan::Hash;
+use sluice_problem::Reason;
 use sluice_proto::v1::{PolicyVerdict, ResourceVerdict, VerdictStage};
-
-/// The reason of a filter that runs whole, while no application has registered the socket of a Redirect rule.
-const SOCKET_MISSING: &str = "SocketMissing";
 
 #[derive(Clone, Debug, Default)]
 pub struct PolicyResults {
     /// Sorted by uid.
     verdicts: Arc<[PolicyVerdict]>,
-    /// For each result, the time in milliseconds at which this process first saw its generation and stage.
-    since: Box<[i64]>,
+    /// For each result, the time at which this process first saw its generation and stage.
+    since: Box<[Monotonic]>,
 }
 
 impl PolicyResults {
@@ -32,11 +31,11 @@ impl PolicyResults {
             .verdicts
             .iter()
             .filter(|verdict| matches!(verdict.stage(), VerdictStage::Rejected | VerdictStage::Accepted))
-            .filter(|verdict| verdict.reason != SOCKET_MISSING);
+            .filter(|verdict| Reason::named(&verdict.reason) != Reason::SocketMissing);
         unenforced.map(|verdict| verdict.uid.as_str())
     }
 
-    pub fn since(&self, uid: &str) -> Option<i64> {
+    pub fn since(&self, uid: &str) -> Option<Monotonic> {
         self.position(uid).map(|index| self.since[index])
     }
 
@@ -45,7 +44,7 @@ impl PolicyResults {
     }
 
     /// Marks every policy as rejected, because the node lost its plan.
-    pub(crate) fn lost(&self, plan_verdict: &ResourceVerdict, now: i64) -> PolicyResults {
+    pub(crate) fn lost(&self, plan_verdict: &ResourceVerdict, now: Monotonic) -> PolicyResults {
         let lost = |verdict: &PolicyVerdict| PolicyVerdict {
             stage: VerdictStage::Rejected.into(),
             reason: plan_verdict.reason.clone(),
@@ -57,7 +56,7 @@ impl PolicyResults {
     }
 
     /// Returns the node's new results. Unchanged ones keep their times.
-    pub(crate) fn next(&self, verdicts: Arc<[PolicyVerdict]>, now: i64) -> PolicyResults {
+    pub(crate) fn next(&self, verdicts: Arc<[PolicyVerdict]>, now: Monotonic) -> PolicyResults {
         let first_seen = |verdict: &PolicyVerdict| {
             let Some(index) = self.position(&verdict.uid) else { return now };
             let old = &self.verdicts[index];
@@ -124,15 +123,18 @@ mod tests {
             ..PolicyVerdict::default()
         };
         let verdicts = [rejected("a", "SocketMissing"), rejected("b", "RedirectTargetMissing")];
-        let results = PolicyResults::default().next(verdicts.into(), 0);
+        let results = PolicyResults::default().next(verdicts.into(), Monotonic(0));
         assert_eq!(Vec::from_iter(results.unenforced()), ["b"]);
     }
 
     #[test]
     fn unchanged_result_keeps_its_first_time() {
-        let first = PolicyResults::default().next(verdicts(&[("a", 1), ("b", 1)]).into(), 5);
-        let second = first.next(verdicts(&[("a", 1), ("b", 2), ("c", 1)]).into(), 9);
-        assert_eq!(["a", "b", "c", "d"].map(|uid| second.since(uid)), [Some(5), Some(9), Some(9), None]);
+        let first = PolicyResults::default().next(verdicts(&[("a", 1), ("b", 1)]).into(), Monotonic(5));
+        let second = first.next(verdicts(&[("a", 1), ("b", 2), ("c", 1)]).into(), Monotonic(9));
+        assert_eq!(
+            ["a", "b", "c", "d"].map(|uid| second.since(uid)),
+            [Some(5), Some(9), Some(9), None].map(|time| time.map(Monotonic))
+        );
         assert_eq!(second.get("b").map(|verdict| verdict.generation), Some(2));
     }
 }

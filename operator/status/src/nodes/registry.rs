@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_index::Monotonic;
 use sluice_plan::{Epoch, Hash};
 use sluice_proto::PLAN;
 use sluice_proto::Support;
@@ -18,9 +19,9 @@ const MAX_DRIFT_KINDS: usize = 32;
 /// Rates assume that a report covers at least this long.
 const MIN_REPORT_INTERVAL_MS: i64 = 100;
 /// The join time of a node that is not joining.
-const EXISTING_MEMBER: i64 = 0;
+const EXISTING_MEMBER: Monotonic = Monotonic(0);
 
-/// The latest state of each node. The caller passes in all times, in milliseconds. Status snapshots share unchanged nodes.
+/// The latest state of each node. The caller passes in all times. Status snapshots share unchanged nodes.
 #[derive(Debug, Default)]
 pub struct NodeRegistry {
     nodes: BTreeMap<String, Arc<NodeState>>,
@@ -43,7 +44,7 @@ impl NodeRegistry {
     /// Adds a node that a previous leader knew and whose agent has not reconnected yet. It is not treated as joining, so it
     /// always counts as desired. `leaderless_for` is the time without a leader, if known. The agent's backoff has grown to about that
     /// long.
-    pub fn await_reconnect(&mut self, name: &str, leaderless_for: Option<Duration>, now: i64) {
+    pub fn await_reconnect(&mut self, name: &str, leaderless_for: Option<Duration>, now: Monotonic) {
         let wait_ms = leaderless_for
             .and_then(|leaderless_for| i64::try_from(leaderless_for.as_millis()).ok())
             .unwrap_or(RECONNECT_MS);
@@ -71,7 +72,7 @@ impl NodeRegistry {
     }
 
     /// Records that the node's epoch is ahead. Its agent is rejected until the leader admits it, or an administrator runs `recover`.
-    pub fn ahead(&mut self, name: &str, why: String, now: i64) {
+    pub fn ahead(&mut self, name: &str, why: String, now: Monotonic) {
         self.await_reconnect(name, None, now);
         if let Some(node) = self.node_mut(name) {
             node.ahead = Some(why);
@@ -109,12 +110,12 @@ impl NodeRegistry {
     }
 
     /// Whether every known node has reported, is ahead of the store, or is unreachable.
-    pub fn settled(&self, now: i64) -> bool {
+    pub fn settled(&self, now: Monotonic) -> bool {
         self.nodes.values().all(|node| node.reported || node.ahead.is_some() || node.is_unreachable(now))
     }
 
     /// Returns the earliest time at which a node loaded its version of the policy. Nodes that are away or have just returned do not count.
-    pub fn served_since(&self, uid: &str, now: i64) -> Option<i64> {
+    pub fn served_since(&self, uid: &str, now: Monotonic) -> Option<Monotonic> {
         let steady = self.nodes.values().filter(|node| node.connected && node.recent_return(now).is_none());
         let serving = steady.filter(|node| {
             node.policies.get(uid).is_some_and(|result| result.stage() == VerdictStage::Programmed)
@@ -123,13 +124,13 @@ impl NodeRegistry {
     }
 
     /// Returns the next time at which a node's status changes without a new report.
-    pub fn next_deadline(&self, now: i64) -> Option<i64> {
+    pub fn next_deadline(&self, now: Monotonic) -> Option<Monotonic> {
         self.nodes.values().flat_map(|node| node.deadlines()).filter(|at| *at > now).min()
     }
 
     /// Extends the reconnect deadlines after the leader was paused for `milliseconds`, so that the pause does not count against
     /// nodes.
-    pub fn extend_deadlines(&mut self, milliseconds: i64, now: i64) {
+    pub fn extend_deadlines(&mut self, milliseconds: i64, now: Monotonic) {
         for node in self.nodes.values_mut() {
             if !node.connected && node.reconnect_deadline >= now - milliseconds {
                 Arc::make_mut(node).reconnect_deadline += milliseconds;
@@ -145,7 +146,7 @@ impl NodeRegistry {
         }
     }
 
-    pub fn connected(&mut self, name: &str, hello: &Hello, now: i64) {
+    pub fn connected(&mut self, name: &str, hello: &Hello, now: Monotonic) {
         let has_returned = self
             .nodes
             .get(name)
@@ -201,7 +202,7 @@ impl NodeRegistry {
         }
     }
 
-    pub fn disconnected(&mut self, name: &str, now: i64) {
+    pub fn disconnected(&mut self, name: &str, now: Monotonic) {
         if let Some(node) = self.node_mut(name) {
             node.connected = false;
             node.last_seen = now;
@@ -218,7 +219,7 @@ impl NodeRegistry {
         }
     }
 
-    pub fn verdicts(&mut self, name: &str, verdicts: &Verdicts, now: i64) {
+    pub fn verdicts(&mut self, name: &str, verdicts: &Verdicts, now: Monotonic) {
         let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return };
         node.last_seen = now;
         node.reported = true;
@@ -263,7 +264,7 @@ impl NodeRegistry {
     }
 
     /// Records a report. Returns true if the health of any backend changed.
-    pub fn report(&mut self, name: &str, report: &Report, now: i64) -> bool {
+    pub fn report(&mut self, name: &str, report: &Report, now: Monotonic) -> bool {
         let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return false };
         node.last_seen = now;
         let seconds = interval_ms(node, report, now).max(MIN_REPORT_INTERVAL_MS) as f64 / 1000.0;
@@ -305,14 +306,14 @@ impl NodeRegistry {
 }
 
 /// Returns the milliseconds that a report covers. The agent's clock is preferred, because reports that were held up arrive together.
-fn interval_ms(node: &NodeState, report: &Report, now: i64) -> i64 {
+fn interval_ms(node: &NodeState, report: &Report, now: Monotonic) -> i64 {
     // `measured_at` is 0 before the first report, and if the agent does not report it.
     let has_clock = 0 < node.measured_at && node.measured_at < report.measured_at;
     if has_clock { report.measured_at - node.measured_at } else { now - node.last_report }
 }
 
 /// Returns the join time. A node that already has a plan is an existing member, even if this store does not know it.
-fn join_time(hello: &Hello, now: i64) -> i64 {
+fn join_time(hello: &Hello, now: Monotonic) -> Monotonic {
     if hello.last_epoch.is_some() { EXISTING_MEMBER } else { now }
 }
 
@@ -324,18 +325,21 @@ mod tests {
     #[test]
     fn deadlines_cover_every_time_based_change() {
         let mut registry = NodeRegistry::default();
-        registry.await_reconnect("away", None, 0);
-        registry.connected("a", &Hello::default(), 1_000);
-        registry.report("a", &Report::default(), 2_000);
-        registry.connected("b", &Hello::default(), 2_500);
-        registry.disconnected("b", 3_000);
+        registry.await_reconnect("away", None, Monotonic(0));
+        registry.connected("a", &Hello::default(), Monotonic(1_000));
+        registry.report("a", &Report::default(), Monotonic(2_000));
+        registry.connected("b", &Hello::default(), Monotonic(2_500));
+        registry.disconnected("b", Monotonic(3_000));
         let mut turns = vec![3_000];
-        while let Some(next) = registry.next_deadline(turns[turns.len() - 1]) {
-            turns.push(next);
+        while let Some(next) = registry.next_deadline(Monotonic(turns[turns.len() - 1])) {
+            turns.push(next.0);
         }
         let silent = |name: &str, now| registry.nodes()[name].is_unreachable(now);
         assert!(
-            !silent("b", 8_000) && silent("b", 8_001) && !silent("away", 35_000) && silent("away", 35_001)
+            !silent("b", Monotonic(8_000))
+                && silent("b", Monotonic(8_001))
+                && !silent("away", Monotonic(35_000))
+                && silent("away", Monotonic(35_001))
         );
         assert_eq!(turns, [3_000, 3_001, 5_001, 8_001, 35_001, 60_000, 61_000, 62_500]);
     }
@@ -343,13 +347,13 @@ mod tests {
     #[test]
     fn reports_that_arrive_together_keep_their_true_rate() {
         let mut registry = NodeRegistry::default();
-        registry.connected("a", &Hello::default(), 0);
+        registry.connected("a", &Hello::default(), Monotonic(0));
         for (second, arrival) in [(1, 1_000), (2, 5_000), (3, 5_001), (4, 5_002)] {
             let stats = [(PACKETS.to_owned(), 200 * second as u64)].into();
             registry.report(
                 "a",
                 &Report { stats, measured_at: 70_000 + 1_000 * second, ..Report::default() },
-                arrival,
+                Monotonic(arrival),
             );
             assert_eq!(registry.nodes()["a"].packets_per_second, if second == 1 { 0.0 } else { 200.0 });
         }
@@ -359,12 +363,16 @@ mod tests {
     fn leader_pause_extends_reconnect_deadlines() {
         let mut registry = NodeRegistry::default();
         for (name, lost) in [("a", 1_000), ("long ago", -9_000)] {
-            registry.connected(name, &Hello::default(), lost);
-            registry.disconnected(name, lost);
+            registry.connected(name, &Hello::default(), Monotonic(lost));
+            registry.disconnected(name, Monotonic(lost));
         }
-        registry.extend_deadlines(3_000, 7_000);
+        registry.extend_deadlines(3_000, Monotonic(7_000));
         let silent = |name: &str, now| registry.nodes()[name].is_unreachable(now);
-        assert!(!silent("a", 9_000) && silent("a", 9_001) && silent("long ago", 7_000));
+        assert!(
+            !silent("a", Monotonic(9_000))
+                && silent("a", Monotonic(9_001))
+                && silent("long ago", Monotonic(7_000))
+        );
     }
 
     #[test]
@@ -376,10 +384,10 @@ mod tests {
             ..v1::BackendHealth::default()
         };
         let mut registry = NodeRegistry::default();
-        registry.connected("a", &Hello::default(), 0);
+        registry.connected("a", &Hello::default(), Monotonic(0));
         registry.restore_backend_health("a", &[word("192.0.2.7", true, ""), word("192.0.2.8", false, "")]);
         let mut health_changed = |words: &[v1::BackendHealth]| {
-            registry.report("a", &Report { backends: words.to_vec(), ..Report::default() }, 1_000)
+            registry.report("a", &Report { backends: words.to_vec(), ..Report::default() }, Monotonic(1_000))
         };
         assert!(!health_changed(&[word("192.0.2.7", true, ""), word("192.0.2.8", false, "refused")]));
         assert!(!health_changed(&[word("192.0.2.8", false, "timeout")]), "for another reason");
@@ -391,16 +399,16 @@ mod tests {
     #[test]
     fn drift_is_counted_once_across_streams() {
         let mut registry = NodeRegistry::default();
-        let hear = |registry: &mut NodeRegistry, count: u64, age_ms: u64, now: i64| {
+        let hear = |registry: &mut NodeRegistry, count: u64, age_ms: u64, now: Monotonic| {
             let drift = v1::Drift { what: "pin_removed".into(), count, age_ms, ..v1::Drift::default() };
             registry.report("a", &Report { drift: vec![drift], ..Report::default() }, now);
             registry.nodes()["a"].drift["pin_removed"].times
         };
-        registry.connected("a", &Hello::default(), 0);
-        assert_eq!(hear(&mut registry, 7, 3_600_000, 10_000), 0, "told to whoever decided then");
-        assert_eq!(hear(&mut registry, 8, 100, 20_000), 1);
-        assert_eq!(hear(&mut registry, 8, 5_100, 25_000), 1, "said again on another stream");
-        assert_eq!(hear(&mut registry, 11, 0, 30_000), 4);
-        assert_eq!(hear(&mut registry, 1, 0, 40_000), 5, "the agent was started anew");
+        registry.connected("a", &Hello::default(), Monotonic(0));
+        assert_eq!(hear(&mut registry, 7, 3_600_000, Monotonic(10_000)), 0, "told to whoever decided then");
+        assert_eq!(hear(&mut registry, 8, 100, Monotonic(20_000)), 1);
+        assert_eq!(hear(&mut registry, 8, 5_100, Monotonic(25_000)), 1, "said again on another stream");
+        assert_eq!(hear(&mut registry, 11, 0, Monotonic(30_000)), 4);
+        assert_eq!(hear(&mut registry, 1, 0, Monotonic(40_000)), 5, "the agent was started anew");
     }
 }

@@ -1,15 +1,13 @@
 //! Decides whether the routers that an object names have its announcements.
 
-use sluice_crds::{RouteKind, reason};
+use sluice_crds::RouteKind;
 use sluice_index::{Snapshot, UpstreamRequest};
 use sluice_plan::{Announcement, Discard};
 use sluice_policy::BgpPeer;
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::BgpSession;
 
 use super::bgp::BgpSessions;
-
-/// The reason and the message of a false Ready condition.
-type Problem = (&'static str, String);
 
 #[derive(Clone, Debug, Default)]
 pub struct UpstreamInfo {
@@ -67,7 +65,7 @@ impl BgpSessions<'_> {
             return UpstreamInfo::default();
         };
         let mut info = UpstreamInfo {
-            problem: obstacle.clone().map(|why| (reason::NOT_ANNOUNCED, why)),
+            problem: obstacle.clone().map(|why| Problem::new(Reason::NotAnnounced, why)),
             ..UpstreamInfo::default()
         };
         let kind = match announcement.discard {
@@ -129,7 +127,7 @@ impl BgpSessions<'_> {
                 "spec.upstream.peers: no peer takes {kind:?}: add it to spec.announce of XdpBgpPeer {}",
                 names.join(" or ")
             );
-            return Err((reason::NOT_ANNOUNCED, message));
+            return Err(Problem::new(Reason::NotAnnounced, message));
         }
         Ok(carriers)
     }
@@ -172,7 +170,7 @@ impl Carrier<'_> {
             }
             Some(_) => return Ok(()),
         };
-        Err((reason::NOT_ANNOUNCED, message))
+        Err(Problem::new(Reason::NotAnnounced, message))
     }
 
     /// Checks that the announcement fits within the peer's limit, and that a node has sent this generation of it.
@@ -187,16 +185,18 @@ impl Carrier<'_> {
                 "its rules would bring XdpBgpPeer {name} above {limit} FlowSpec routes, so none is announced there: announce \
                  fewer rules, or raise the router's limit and then spec.flowSpec.maxRoutes"
             );
-            return Err((reason::NOT_ANNOUNCED, message));
+            return Err(Problem::new(Reason::NotAnnounced, message));
         }
         if sessions().any(|session| session.upstream.get(uid) == Some(generation)) {
             return Ok(());
         }
         Err(match sessions().find(|session| !session.upstream_failure.is_empty()) {
             Some(session) => {
-                (reason::NOT_ANNOUNCED, format!("XdpBgpPeer {name}: {}", session.upstream_failure))
+                Problem::new(Reason::NotAnnounced, format!("XdpBgpPeer {name}: {}", session.upstream_failure))
             }
-            None => (reason::PENDING, format!("no node has announced it to XdpBgpPeer {name} yet")),
+            None => {
+                Problem::new(Reason::Pending, format!("no node has announced it to XdpBgpPeer {name} yet"))
+            }
         })
     }
 }

@@ -1,13 +1,14 @@
 //! Explains why an object is or is not enforced on one node.
 
-use sluice_crds::reason;
+use sluice_index::Monotonic;
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::VerdictStage;
 
 use crate::input::{Detail, Expected, RolloutInfo, StatusInput};
 use crate::nodes::node::NodeState;
 use crate::progress::on_node::{NodeProgress, node_progress};
 
-/// The facts about an object and a node. Times are in milliseconds.
+/// The facts about an object and a node.
 pub struct DiagnoseInput<'a> {
     pub input: &'a StatusInput,
     pub name: &'a str,
@@ -17,19 +18,25 @@ pub struct DiagnoseInput<'a> {
     pub mismatch: Option<String>,
     /// The wave that will update the node, and the number of waves.
     pub wave: Option<(usize, usize)>,
-    pub now: i64,
+    pub now: Monotonic,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeDiagnosis {
     /// The newest generation was read back from the node's kernel.
     pub programmed: bool,
     pub by: ReportedBy,
-    /// A condition reason, `NotSelected` or `NoAgent`.
-    pub reason: String,
+    pub reason: Reason,
     pub message: String,
-    /// The generation that the node enforces, and the time at which it first reported that.
-    pub enforced: Option<(i64, i64)>,
+    pub enforced: Option<Enforced>,
+}
+
+/// The generation that a node enforces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Enforced {
+    pub generation: i64,
+    /// When the node first reported it.
+    pub since: Monotonic,
 }
 
 /// The component that reported the result.
@@ -43,7 +50,7 @@ pub enum ReportedBy {
 pub fn diagnose(query: &DiagnoseInput) -> NodeDiagnosis {
     let enforced = enforced(query);
     let Finding { programmed, by, reason, mut message } = find_cause(query);
-    if let Some((generation, _)) = enforced
+    if let Some(Enforced { generation, .. }) = enforced
         && !programmed
         && generation != query.input.generation
     {
@@ -59,23 +66,23 @@ pub fn diagnose(query: &DiagnoseInput) -> NodeDiagnosis {
 struct Finding {
     programmed: bool,
     by: ReportedBy,
-    reason: String,
+    reason: Reason,
     message: String,
 }
 
 impl Finding {
     fn programmed(message: String) -> Finding {
-        Finding { programmed: true, by: ReportedBy::Agent, reason: reason::PROGRAMMED.to_owned(), message }
+        Finding { programmed: true, by: ReportedBy::Agent, reason: Reason::Programmed, message }
     }
 
     /// The operator explains why the object is not programmed.
-    fn by_operator(reason: &str, message: String) -> Finding {
-        Finding { programmed: false, by: ReportedBy::Operator, reason: reason.to_owned(), message }
+    fn by_operator(reason: Reason, message: String) -> Finding {
+        Finding { programmed: false, by: ReportedBy::Operator, reason, message }
     }
 
     /// The agent explains why the object is not programmed.
-    fn by_agent(reason: &str, message: String) -> Finding {
-        Finding { programmed: false, by: ReportedBy::Agent, reason: reason.to_owned(), message }
+    fn by_agent(reason: Reason, message: String) -> Finding {
+        Finding { programmed: false, by: ReportedBy::Agent, reason, message }
     }
 }
 
@@ -91,43 +98,42 @@ fn find_cause(query: &DiagnoseInput) -> Finding {
         .unwrap_or_else(|| from_report(query, expected, node))
 }
 
-/// Returns the generation that the node enforces, and the time at which it first reported that.
-fn enforced(query: &DiagnoseInput) -> Option<(i64, i64)> {
+fn enforced(query: &DiagnoseInput) -> Option<Enforced> {
     let policies = &query.node?.policies;
     let uid = &query.input.uid;
     let verdict = policies.get(uid).filter(|verdict| verdict.stage() == VerdictStage::Programmed)?;
-    Some((verdict.generation, policies.since(uid)?))
+    Some(Enforced { generation: verdict.generation, since: policies.since(uid)? })
 }
 
-/// Reports a rejection by the operator. An unconfirmed mass deletion does not count, because the object stays active.
+/// Reports a rejection by the operator.
 fn rejected_by_operator(query: &DiagnoseInput) -> Option<Finding> {
-    let (why, message) = query.input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION)?;
-    Some(Finding::by_operator(why, message.clone()))
+    let Problem { reason, message } = query.input.own_rejection()?.clone();
+    Some(Finding::by_operator(reason, message))
 }
 
 /// Explains why no plan for the node contains the object.
 fn not_assigned(query: &DiagnoseInput) -> Finding {
     if let Some(mismatch) = &query.mismatch {
         let message = format!("its nodeSelector does not select this node: {mismatch}");
-        return Finding::by_operator(reason::NOT_SELECTED, message);
+        return Finding::by_operator(Reason::NotSelected, message);
     }
     let Some(node) = query.node else { return no_agent() };
     if query.input.expired_at().is_some() {
-        return Finding::by_operator(reason::EXPIRED, expiry_message(query));
+        return Finding::by_operator(Reason::Expired, expiry_message(query));
     }
     if let Detail::AddressPool(_) = query.input.detail {
-        return Finding::by_operator(reason::UNUSED, "only the operator uses an address pool".to_owned());
+        return Finding::by_operator(Reason::Unused, "only the operator uses an address pool".to_owned());
     }
     if let Detail::Set(set) = &query.input.detail {
         let message = match &set.copied_into {
             Some(filter) => format!("it is part of the rules of {filter}: ask about that object"),
             None => "no active filter on this node uses it".to_owned(),
         };
-        return Finding::by_operator(reason::UNUSED, message);
+        return Finding::by_operator(Reason::Unused, message);
     }
     unreachable_agent(node, query.now).or_else(|| rolling_out(query)).unwrap_or_else(|| {
         Finding::by_operator(
-            reason::PENDING,
+            Reason::Pending,
             "no plan that includes it has been compiled for this node yet".to_owned(),
         )
     })
@@ -143,24 +149,24 @@ fn expiry_message(query: &DiagnoseInput) -> String {
 
 fn no_agent() -> Finding {
     let message = "no agent has ever connected from this node: check that an agent runs there and can reach the operator";
-    Finding::by_operator(reason::NO_AGENT, message.to_owned())
+    Finding::by_operator(Reason::NoAgent, message.to_owned())
 }
 
-fn unreachable_agent(node: &NodeState, now: i64) -> Option<Finding> {
+fn unreachable_agent(node: &NodeState, now: Monotonic) -> Option<Finding> {
     if !node.is_unreachable(now) {
         return None;
     }
     let seconds = (now - node.last_seen) / 1000;
     let message =
         node.refusal.clone().unwrap_or_else(|| format!("its agent has not responded for {seconds} s"));
-    Some(Finding::by_operator(reason::UNREACHABLE, message))
+    Some(Finding::by_operator(Reason::Unreachable, message))
 }
 
 fn rolling_out(query: &DiagnoseInput) -> Option<Finding> {
-    let (why, message) = query.input.rollout().and_then(RolloutInfo::unfinished_condition)?;
+    let Problem { reason, message } = query.input.rollout().and_then(RolloutInfo::unfinished_condition)?;
     let wave_prefix =
         query.wave.map(|(wave, waves)| format!("this node is in wave {wave}/{waves}; currently "));
-    Some(Finding::by_operator(why, wave_prefix.unwrap_or_default() + &message))
+    Some(Finding::by_operator(reason, wave_prefix.unwrap_or_default() + &message))
 }
 
 /// Reports the rollout if the node is still assigned an earlier generation.
@@ -181,24 +187,25 @@ fn from_report(query: &DiagnoseInput, expected: &Expected, node: &NodeState) -> 
             if input.rollout().is_some_and(RolloutInfo::is_deletion) {
                 message.push_str("; the object was deleted, and a later wave removes it from this node");
             }
-            if let Some((_, rejection)) = &input.rejection {
-                message.push_str(&format!("; {rejection}"));
+            if let Some(rejection) = &input.rejection {
+                message.push_str(&format!("; {}", rejection.message));
             }
             Finding::programmed(message)
         }
-        NodeProgress::Rejected(why, message)
-            if expected.withheld.is_some() || why == reason::AGENT_OUTDATED =>
+        NodeProgress::Rejected(Problem { reason, message })
+            if expected.withheld.is_some() || reason == Reason::AgentOutdated =>
         {
-            Finding::by_operator(&why, format!("not sent: {message}"))
+            Finding::by_operator(reason, format!("not sent: {message}"))
         }
-        NodeProgress::Rejected(why, message) => {
-            let is_whole_plan = node.rejected.as_ref().is_some_and(|(hash, ..)| *hash == expected.plan);
+        NodeProgress::Rejected(Problem { reason, message }) => {
+            let is_whole_plan =
+                node.rejected.as_ref().is_some_and(|rejection| rejection.hash == expected.plan);
             let summary =
                 if is_whole_plan { "the node rejected its whole plan" } else { "the node cannot apply it" };
-            Finding::by_agent(&why, format!("{summary}: {message}"))
+            Finding::by_agent(reason, format!("{summary}: {message}"))
         }
-        NodeProgress::Unreachable(message) => Finding::by_operator(reason::UNREACHABLE, message),
-        NodeProgress::Pending => Finding::by_operator(reason::PENDING, pending_message(expected, node)),
+        NodeProgress::Unreachable(message) => Finding::by_operator(Reason::Unreachable, message),
+        NodeProgress::Pending => Finding::by_operator(Reason::Pending, pending_message(expected, node)),
     }
 }
 

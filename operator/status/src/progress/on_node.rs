@@ -1,17 +1,16 @@
 //! Determines how far one node is in enforcing an object.
 
-use sluice_crds::reason;
-use sluice_index::CNI_CONFLICT;
-use sluice_plan::Hash;
+use sluice_index::Monotonic;
+use sluice_problem::{Problem, Reason};
 use sluice_proto::v1::VerdictStage;
 
 use crate::input::{Detail, Expected, StatusInput};
-use crate::nodes::node::{NodeState, SetOnNode};
+use crate::nodes::node::{NodeState, RejectedResource, SetOnNode};
 
 pub(crate) enum NodeProgress {
     Programmed,
     Pending,
-    Rejected(String, String),
+    Rejected(Problem),
     Unreachable(String),
 }
 
@@ -21,8 +20,8 @@ impl NodeProgress {
         let consequence = "unhealthy backends are not removed on this node until this is fixed";
         match self {
             // A conflict with the CNI removes the load balancer.
-            NodeProgress::Rejected(reason, message) if reason != CNI_CONFLICT => {
-                NodeProgress::Rejected(reason, format!("{consequence}: {message}"))
+            NodeProgress::Rejected(problem) if problem.reason != Reason::CniConflict => {
+                NodeProgress::Rejected(problem.within(consequence))
             }
             other => other,
         }
@@ -31,8 +30,7 @@ impl NodeProgress {
 
 impl Expected {
     pub(crate) fn withheld(&self) -> Option<NodeProgress> {
-        let (reason, message) = self.withheld.as_deref().cloned()?;
-        Some(NodeProgress::Rejected(reason, message))
+        self.withheld.as_deref().cloned().map(NodeProgress::Rejected)
     }
 }
 
@@ -41,7 +39,7 @@ pub(crate) fn node_progress(
     input: &StatusInput,
     expected: &Expected,
     node: &NodeState,
-    now: i64,
+    now: Monotonic,
 ) -> NodeProgress {
     match &input.detail {
         Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
@@ -55,9 +53,9 @@ pub(crate) fn node_progress(
 }
 
 /// Returns the progress of a node that gets no plans, because it is ahead of the store or unreachable.
-fn unserved(node: &NodeState, now: i64) -> Option<NodeProgress> {
+fn unserved(node: &NodeState, now: Monotonic) -> Option<NodeProgress> {
     if let Some(why) = &node.ahead {
-        return Some(NodeProgress::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
+        return Some(NodeProgress::Rejected(Problem::new(Reason::EpochAhead, why.clone())));
     }
     if !node.is_unreachable(now) {
         return None;
@@ -68,18 +66,23 @@ fn unserved(node: &NodeState, now: i64) -> Option<NodeProgress> {
 /// Returns the reason why the operator does not send the newest version to a connected node, if there is one.
 fn obstacle(expected: &Expected, node: &NodeState) -> Option<NodeProgress> {
     match node.outdated_agent() {
-        Some(message) => Some(NodeProgress::Rejected(reason::AGENT_OUTDATED.to_owned(), message)),
+        Some(message) => Some(NodeProgress::Rejected(Problem::new(Reason::AgentOutdated, message))),
         None => expected.withheld(),
     }
 }
 
-fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
+fn set_on_node(
+    set: Option<&SetOnNode>,
+    expected: &Expected,
+    node: &NodeState,
+    now: Monotonic,
+) -> NodeProgress {
     if let Some(progress) = unserved(node, now) {
         return progress;
     }
     if let Some(set) = set {
-        if let Some(rejection @ (hash, ..)) = &set.rejected
-            && *hash == expected.plan
+        if let Some(rejection) = &set.rejected
+            && rejection.hash == expected.plan
         {
             return rejected(rejection);
         }
@@ -97,7 +100,7 @@ fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -
         .find(|session| session.peer_uid == input.uid && session.generation == input.generation);
     match session {
         Some(session) if !session.failure.is_empty() => {
-            NodeProgress::Rejected(reason::SESSION_DOWN.to_owned(), session.failure.clone())
+            NodeProgress::Rejected(Problem::new(Reason::SessionDown, session.failure.clone()))
         }
         Some(session) if session.is_established => NodeProgress::Programmed,
         Some(_) => NodeProgress::Pending,
@@ -108,11 +111,16 @@ fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -
     }
 }
 
-fn rejected((_, reason, detail): &(Hash, String, String)) -> NodeProgress {
-    NodeProgress::Rejected(reason.clone(), detail.clone())
+fn rejected(rejection: &RejectedResource) -> NodeProgress {
+    NodeProgress::Rejected(rejection.problem.clone())
 }
 
-fn policy_on_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
+fn policy_on_node(
+    input: &StatusInput,
+    expected: &Expected,
+    node: &NodeState,
+    now: Monotonic,
+) -> NodeProgress {
     if let Some(progress) = unserved(node, now) {
         return progress;
     }
@@ -140,14 +148,14 @@ fn policy_on_node(input: &StatusInput, expected: &Expected, node: &NodeState, no
         return failure.map_or(NodeProgress::Programmed, NodeProgress::with_former_backends);
     }
 
-    if let Some(rejection @ (hash, ..)) = &node.rejected
-        && *hash == expected.plan
+    if let Some(rejection) = &node.rejected
+        && rejection.hash == expected.plan
     {
         return rejected(rejection);
     }
     match verdict {
         Some(verdict) if verdict.stage() == VerdictStage::Rejected => {
-            NodeProgress::Rejected(verdict.reason.clone(), verdict.detail.clone())
+            NodeProgress::Rejected(Problem::received(&verdict.reason, &verdict.detail))
         }
         // The node's plan does not report this generation, so it is not known to be enforced.
         _ => obstacle(expected, node).unwrap_or(NodeProgress::Pending),

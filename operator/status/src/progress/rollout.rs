@@ -1,7 +1,7 @@
 //! Converts a node's reported state into an observation for a rollout.
 
-use sluice_index::Assigned;
 use sluice_index::rollout::{NodeObservation, NodePhase, PacketRates};
+use sluice_index::{Assigned, Monotonic};
 use sluice_proto::v1::VerdictStage;
 
 use crate::input::Expected;
@@ -15,7 +15,7 @@ pub fn observe<'a>(
     expected: &'a Expected,
     assigned: &Assigned,
     node: &NodeState,
-    now: i64,
+    now: Monotonic,
 ) -> NodeObservation<'a> {
     NodeObservation {
         name: &expected.node,
@@ -26,8 +26,8 @@ pub fn observe<'a>(
     }
 }
 
-/// Returns the time in milliseconds at which this process first saw the node's assigned version as programmed and confirmed.
-pub fn programmed_since(uid: &str, expected: &Expected, node: &NodeState) -> Option<i64> {
+/// Returns the time at which this process first saw the node's assigned version as programmed and confirmed.
+pub fn programmed_since(uid: &str, expected: &Expected, node: &NodeState) -> Option<Monotonic> {
     let verdict = node.policies.get(uid)?;
     let is_programmed =
         Some(verdict.generation) == expected.generation && verdict.stage() == VerdictStage::Programmed;
@@ -43,7 +43,7 @@ fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
         .is_some_and(|trial_start| node.policies.since(uid).is_none_or(|loaded_at| loaded_at >= trial_start))
 }
 
-fn node_phase(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
+fn node_phase(uid: &str, expected: &Expected, node: &NodeState, now: Monotonic) -> NodePhase {
     // The node has not been sent the version, so its reports do not apply.
     if node.ahead.is_some() {
         return NodePhase::Pending;
@@ -85,14 +85,14 @@ fn reported_state(uid: &str, expected: &Expected, node: &NodeState) -> Option<No
 
 fn without_verdict(expected: &Expected, node: &NodeState) -> NodePhase {
     // A withheld version is not in the plan, so it cannot have caused the plan's rejection.
-    if let Some((hash, reason, detail)) = &node.rejected
-        && *hash == expected.plan
+    if let Some(rejection) = &node.rejected
+        && rejection.hash == expected.plan
         && expected.withheld.is_none()
     {
-        return NodePhase::Rejected(format!("{reason}: {detail}"));
+        return NodePhase::Rejected(rejection.problem.to_string());
     }
     match expected.withheld().unwrap_or(NodeProgress::Pending) {
-        NodeProgress::Rejected(reason, detail) => NodePhase::Rejected(format!("{reason}: {detail}")),
+        NodeProgress::Rejected(problem) => NodePhase::Rejected(problem.to_string()),
         NodeProgress::Programmed | NodeProgress::Pending | NodeProgress::Unreachable(_) => NodePhase::Pending,
     }
 }

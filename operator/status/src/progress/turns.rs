@@ -1,12 +1,13 @@
 //! Describes the nodes that wait for their turn to attach a policy.
 
+use sluice_index::Monotonic;
 use sluice_proto::v1::VerdictStage;
 
 use crate::input::StatusInput;
 use crate::nodes::registry::NodeRegistry;
 
 /// Returns the text to append to a condition's message. It is empty if no node waits.
-pub fn remark(input: &StatusInput, registry: &NodeRegistry, now: i64) -> String {
+pub fn remark(input: &StatusInput, registry: &NodeRegistry, now: Monotonic) -> String {
     let holders = &registry.turn_holders;
     let Some(first_holder) = holders.first() else { return String::new() };
     let results = input

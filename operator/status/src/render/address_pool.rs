@@ -1,6 +1,7 @@
 //! Renders the status of an XdpAddressPool.
 
-use sluice_crds::{Condition, XdpAddressPoolStatus, condition_type, reason};
+use sluice_crds::{Condition, XdpAddressPoolStatus, condition_type};
+use sluice_problem::{Problem, Reason};
 
 use super::conditions::Conditions;
 use crate::input::{PoolInfo, StatusInput};
@@ -12,7 +13,7 @@ pub fn pool_status(
     now: jiff::Timestamp,
 ) -> XdpAddressPoolStatus {
     let mut conditions = Conditions::new(previous, input.generation, now);
-    let conditions = if let Some((why, message)) = &input.rejection {
+    let conditions = if let Some(&Problem { reason: why, ref message }) = input.rejection.as_ref() {
         let active =
             input.active_generation.map(|generation| format!("; generation {generation} stays active"));
         let message = format!("{message}{}", active.unwrap_or_default());
@@ -20,9 +21,10 @@ pub fn pool_status(
         conditions.conclude(input, false, why, message)
     } else {
         let warning = info.unannounced.as_ref().map_or_default(|warning| format!("; {warning}"));
-        let usable = || (reason::ACCEPTED, format!("load balancers can use its addresses{warning}"));
-        let (why, message) = info.problem.clone().unwrap_or_else(usable);
-        conditions.set(condition_type::ACCEPTED, true, reason::ACCEPTED, "the object is valid".to_owned());
+        let usable =
+            || Problem::new(Reason::Accepted, format!("load balancers can use its addresses{warning}"));
+        let Problem { reason: why, message } = info.problem.clone().unwrap_or_else(usable);
+        conditions.set(condition_type::ACCEPTED, true, Reason::Accepted, "the object is valid".to_owned());
         conditions.conclude(input, info.problem.is_none(), why, message)
     };
     let PoolInfo { ipv4, ipv6, .. } = *info;

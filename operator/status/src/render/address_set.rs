@@ -1,8 +1,9 @@
 //! Renders the status of an XdpAddressSet.
 
-use sluice_crds::{Condition, FeedStatus, HostStatus, XdpAddressSetStatus, condition_type, reason};
+use sluice_crds::{Condition, FeedStatus, HostStatus, XdpAddressSetStatus, condition_type};
 use sluice_index::HostState;
 use sluice_policy::short_list;
+use sluice_problem::{Problem, Reason};
 
 use super::conditions::Conditions;
 use super::summary::{MESSAGE_CHARS, node_summary};
@@ -21,7 +22,7 @@ pub fn set_status(
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpAddressSetStatus {
-    let rejection = input.rejection.as_ref().map(|(_, message)| message.clone());
+    let rejection = input.rejection.as_ref().map(|problem| problem.message.clone());
     XdpAddressSetStatus {
         observed_generation: Some(input.generation),
         conditions: Conditions::new(previous, input.generation, now).of_set(input, info, counts),
@@ -81,7 +82,7 @@ fn timestamp(at: i64) -> Option<String> {
 impl Conditions<'_> {
     /// Like `of_policy`, except that an unused set is Ready.
     pub fn of_set(mut self, input: &StatusInput, info: &SetInfo, counts: &NodeCounts) -> Vec<Condition> {
-        if let Some((why, message)) = &input.rejection {
+        if let Some(&Problem { reason: why, ref message }) = input.rejection.as_ref() {
             let has_contents = info.size.is_some();
             let consequence =
                 if has_contents { "its last contents stay active" } else { "it has no contents yet" };
@@ -92,12 +93,12 @@ impl Conditions<'_> {
         }
         let faults = info.error();
         let (accepted_reason, mut message) = match faults {
-            Some(faults) => (reason::LAST_GOOD, format!("using the last valid version of {faults}")),
+            Some(faults) => (Reason::LastGood, format!("using the last valid version of {faults}")),
             None if !info.warnings.is_empty() => (
-                reason::ACCEPTED,
+                Reason::Accepted,
                 truncate(format!("the set is valid, with warnings: {}", info.warnings.join("; "))),
             ),
-            None => (reason::ACCEPTED, "the set is valid, and all of its lists were read".to_owned()),
+            None => (Reason::Accepted, "the set is valid, and all of its lists were read".to_owned()),
         };
         if !info.spared.is_empty() {
             let networks = short_list(&info.spared, MAX_NAMED_NETWORKS, ", ");
@@ -107,9 +108,9 @@ impl Conditions<'_> {
         if input.nodes.is_empty() {
             let (why, message) = match &info.copied_into {
                 Some(filter) => {
-                    (reason::ACCEPTED, format!("it is part of the rules of {filter}: see that status"))
+                    (Reason::Accepted, format!("it is part of the rules of {filter}: see that status"))
                 }
-                None => (reason::UNUSED, "no filter on any node uses it, so no node needs it".to_owned()),
+                None => (Reason::Unused, "no filter on any node uses it, so no node needs it".to_owned()),
             };
             self.set(condition_type::PROGRAMMED, true, why, message.clone());
             return self.conclude(input, true, why, message);
@@ -168,7 +169,7 @@ mod tests {
             jiff::Timestamp::UNIX_EPOCH,
         );
         let accepted = &status.conditions[0];
-        assert_eq!(accepted.reason, reason::ACCEPTED);
+        assert_eq!(accepted.reason, "Accepted");
         assert!(accepted.message.ends_with("do not block your own networks: 10.0.0.0/24"), "{accepted:?}");
     }
 
@@ -193,7 +194,7 @@ mod tests {
         assert_eq!(status.error.as_deref(), Some("a.txt: line 7: \"x\" is not a prefix"));
         assert_eq!(status.last_fetch.as_deref(), Some("1970-01-01T00:00:05Z"));
         assert_eq!((status.entries, status.prefixes), (Some(3), Some(2)));
-        input.rejection = Some((reason::SET_CYCLE.to_owned(), "includes itself: a -> a".to_owned()));
+        input.rejection = Some(Problem::new(Reason::SetCycle, "includes itself: a -> a"));
         let conditions =
             Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH).of_set(&input, info_of(&input), &state);
         assert!(conditions[0].message.ends_with("a -> a; its last contents stay active"));

@@ -1,8 +1,8 @@
 //! Builds status conditions, updating a condition's transition time only when its status changes.
 
-use sluice_crds::{Condition, condition_type, reason};
-use sluice_lint::Reason;
+use sluice_crds::{Condition, condition_type};
 use sluice_policy::short_list;
+use sluice_problem::{Problem, Reason};
 
 use super::readiness::{Readiness, enforcing, readiness};
 use super::stall;
@@ -30,11 +30,11 @@ impl<'a> Conditions<'a> {
         Conditions { previous, generation, now, conditions: Vec::new() }
     }
 
-    pub fn set(&mut self, kind: &str, status: bool, reason: &str, message: String) {
+    pub fn set(&mut self, kind: &str, status: bool, reason: Reason, message: String) {
         self.push(kind, if status { "True" } else { "False" }, reason, message);
     }
 
-    pub fn set_unknown(&mut self, kind: &str, reason: &str, message: String) {
+    pub fn set_unknown(&mut self, kind: &str, reason: Reason, message: String) {
         self.push(kind, "Unknown", reason, message);
     }
 
@@ -43,11 +43,11 @@ impl<'a> Conditions<'a> {
         mut self,
         input: &StatusInput,
         is_ready: bool,
-        why: &str,
+        why: Reason,
         message: String,
     ) -> Vec<Condition> {
         let (is_ready, why, message) = match &input.blocked_deletion {
-            Some((why, blocked)) if is_ready => (false, *why, format!("{message}; {blocked}")),
+            Some(blocked) if is_ready => (false, blocked.reason, format!("{message}; {}", blocked.message)),
             _ => (is_ready, why, message),
         };
         self.set(condition_type::READY, is_ready, why, message.clone());
@@ -63,14 +63,14 @@ impl<'a> Conditions<'a> {
         self.conditions
     }
 
-    fn push(&mut self, kind: &str, status: &str, reason: &str, message: String) {
+    fn push(&mut self, kind: &str, status: &str, reason: Reason, message: String) {
         let before = self.previous.iter().find(|old| old.type_ == kind && old.status == status);
         let last_transition_time =
             before.map_or(to_api_time(self.now), |old| old.last_transition_time.clone());
         self.conditions.push(Condition {
             type_: kind.to_owned(),
             status: status.to_owned(),
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
             message,
             observed_generation: Some(self.generation),
             last_transition_time,
@@ -83,7 +83,7 @@ impl<'a> Conditions<'a> {
 
     /// Returns Accepted, Programmed and Ready. Reconciling and Stalled are present only while true, as kstatus expects.
     pub fn of_policy(mut self, input: &StatusInput, counts: &NodeCounts) -> Vec<Condition> {
-        if let Some((why, message)) = &input.rejection {
+        if let Some(&Problem { reason: why, ref message }) = input.rejection.as_ref() {
             let consequence = match input.active_generation {
                 Some(PREDECESSOR_GENERATION) => {
                     "the rules of the filter that it replaces stay active".to_owned()
@@ -116,7 +116,7 @@ impl<'a> Conditions<'a> {
         let Readiness { is_ready, reason: why, message } = readiness(input, counts);
         // Programmed ignores backend health, because the tables are in the kernel either way.
         if counts.desired > 0 && counts.programmed == counts.desired {
-            self.set(condition_type::PROGRAMMED, true, reason::PROGRAMMED, enforcing(input, counts));
+            self.set(condition_type::PROGRAMMED, true, Reason::Programmed, enforcing(input, counts));
         } else {
             self.set(condition_type::PROGRAMMED, false, why, message.clone());
         }
@@ -126,26 +126,26 @@ impl<'a> Conditions<'a> {
 
 /// Returns the reason and message of Accepted. It names the rules that the failsafe overrides, so that users learn of them before
 /// an incident.
-fn acceptance(input: &StatusInput) -> (&'static str, String) {
+fn acceptance(input: &StatusInput) -> (Reason, String) {
     let shadowed = input.warnings().iter().filter(|warning| warning.reason == Reason::ShadowedByFailsafe);
     let rules: Vec<&str> = shadowed.filter_map(|warning| warning.rule.as_deref()).collect();
     let valid = "the object is valid and compiles".to_owned();
     if rules.is_empty() {
-        return (reason::ACCEPTED, valid);
+        return (Reason::Accepted, valid);
     }
     let named = short_list(rules, MAX_NAMED_RULES, ", ");
     let message = format!("{valid}; failsafe traffic passes before {named}: see status.warnings");
-    (reason::SHADOWED_BY_FAILSAFE, message)
+    (Reason::ShadowedByFailsafe, message)
 }
 
-fn claim_refused(why: &str) -> bool {
-    [reason::CONFLICT, reason::ADDRESS_NOT_GRANTED, reason::ADDRESS_IN_USE].contains(&why)
+fn claim_refused(why: Reason) -> bool {
+    [Reason::Conflict, Reason::AddressNotGranted, Reason::AddressInUse].contains(&why)
 }
 
 /// Whether no node has any version of a rejected object without an active generation. An object that exceeds a limit on some
 /// nodes may be active on others. A recreated object with a rollout leaves its predecessor on the nodes.
-fn is_nowhere(input: &StatusInput, why: &str) -> bool {
-    input.rollout().is_none() && (input.hash.is_none() || why == reason::UNKNOWN_SET)
+fn is_nowhere(input: &StatusInput, why: Reason) -> bool {
+    input.rollout().is_none() && (input.hash.is_none() || why == Reason::UnknownSet)
 }
 
 #[cfg(test)]

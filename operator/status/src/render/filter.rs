@@ -7,6 +7,7 @@ use sluice_crds::{
 };
 use sluice_index::rollout::Phase;
 use sluice_lint::Warning;
+use sluice_problem::Reason;
 
 use super::conditions::Conditions;
 use super::summary::{MESSAGE_CHARS, interface_summary, node_summary};
@@ -62,18 +63,18 @@ fn phase(phase: &Phase) -> RolloutPhase {
 
 /// Lists the nodes' warnings first, because they appear nowhere else. If the list overflows, its last item counts the omitted
 /// ones.
-pub(super) fn warnings(lints: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<FilterWarning> {
+pub(super) fn warnings(lints: &[Warning], notes: &BTreeMap<Reason, NodeNote>) -> Vec<FilterWarning> {
     let room = MAX_WARNINGS.saturating_sub(notes.len());
     // On overflow, one place is left for the item that counts the omitted warnings.
     let shown = if lints.len() > room { room.saturating_sub(1) } else { lints.len() };
-    let warning = |rule: Option<String>, reason: String, message: &str| FilterWarning {
+    let warning = |rule: Option<String>, reason: Reason, message: &str| FilterWarning {
         rule,
-        reason,
+        reason: reason.to_string(),
         message: message.chars().take(MESSAGE_CHARS).collect(),
     };
-    let notes = notes.iter().map(|(reason, note)| warning(None, reason.clone(), &note.to_string()));
+    let notes = notes.iter().map(|(reason, note)| warning(None, *reason, &note.to_string()));
     let rule_warnings =
-        lints[..shown].iter().map(|lint| warning(lint.rule.clone(), lint.reason.to_string(), &lint.message));
+        lints[..shown].iter().map(|lint| warning(lint.rule.clone(), lint.reason, &lint.message));
     let mut warnings: Vec<FilterWarning> = notes.chain(rule_warnings).collect();
     if lints.len() > shown {
         let message = format!("and {} more: kubectl sluice lint -f shows all", lints.len() - shown);
@@ -84,7 +85,6 @@ pub(super) fn warnings(lints: &[Warning], notes: &BTreeMap<String, NodeNote>) ->
 
 #[cfg(test)]
 mod tests {
-    use sluice_lint::Reason;
 
     use super::*;
 
@@ -104,7 +104,7 @@ mod tests {
         assert!(many[15].message.starts_with("and 25 more"), "{}", many[15].message);
         assert_eq!(many[0].message.chars().count(), MESSAGE_CHARS);
         let note = NodeNote { node: "edge-1".to_owned(), ..NodeNote::default() };
-        let noted = warnings(&[0, 1].map(warning), &[("MarkNotPossible".to_owned(), note)].into());
+        let noted = warnings(&[0, 1].map(warning), &[(Reason::MarkNotPossible, note)].into());
         let reasons: Vec<&str> = noted.iter().map(|warning| warning.reason.as_str()).collect();
         assert_eq!(reasons, ["MarkNotPossible", "Shadowed", "Shadowed"]);
     }

@@ -4,35 +4,35 @@
 
 use sluice_crds::{
     Condition, ForeignProgram, MAX_NICS, Nic, NicQueues, Softnet, XdpMode, XdpNodeStatus, condition_type,
-    reason,
 };
+use sluice_index::Monotonic;
+use sluice_problem::Reason;
 use sluice_proto::v1;
 
-use crate::nodes::node::NodeState;
+use crate::nodes::node::{NodeState, RejectedResource};
 use crate::render::conditions::{Conditions, FIXED_GENERATION};
 
-/// `monotonic_now` is the current time on the registry's monotonic clock.
 pub fn node_status(
     node: &NodeState,
     previous: &[Condition],
     now: jiff::Timestamp,
-    monotonic_now: i64,
+    monotonic_now: Monotonic,
 ) -> XdpNodeStatus {
     let mut conditions = Conditions::new(previous, FIXED_GENERATION, now);
     if let Some(why) = &node.ahead {
-        conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone());
+        conditions.set(condition_type::READY, false, Reason::EpochAhead, why.clone());
     } else if node.is_unreachable(monotonic_now) {
-        conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, node.unreachable_message());
+        conditions.set_unknown(condition_type::READY, Reason::Unreachable, node.unreachable_message());
     } else if let Some(message) = node.outdated_agent() {
-        conditions.set(condition_type::READY, false, reason::AGENT_OUTDATED, message);
-    } else if let Some((_, reason, detail)) = &node.rejected {
-        conditions.set(condition_type::READY, false, reason, detail.clone());
+        conditions.set(condition_type::READY, false, Reason::AgentOutdated, message);
+    } else if let Some(RejectedResource { problem, .. }) = &node.rejected {
+        conditions.set(condition_type::READY, false, problem.reason, problem.message.clone());
     } else if let Some(message) = &node.kept {
-        conditions.set(condition_type::READY, false, reason::OBJECTS_KEPT, message.clone());
+        conditions.set(condition_type::READY, false, Reason::ObjectsKept, message.clone());
     } else if let Some(message) = node.plan_lost() {
-        conditions.set(condition_type::READY, false, reason::PLAN_LOST, message);
+        conditions.set(condition_type::READY, false, Reason::PlanLost, message);
     } else {
-        conditions.set(condition_type::READY, true, "Connected", "its agent is connected".to_owned());
+        conditions.set(condition_type::READY, true, Reason::Connected, "its agent is connected".to_owned());
     }
     XdpNodeStatus {
         conditions: conditions.finish(),
@@ -97,7 +97,7 @@ mod tests {
     use crate::nodes::node::{RECONNECT_MS, UNREACHABLE_MS};
     use crate::nodes::registry::NodeRegistry;
 
-    fn ready(registry: &NodeRegistry, now: i64) -> (String, String) {
+    fn ready(registry: &NodeRegistry, now: Monotonic) -> (String, String) {
         let status = node_status(&registry.nodes()["a"], &[], jiff::Timestamp::UNIX_EPOCH, now);
         (status.conditions[0].status.clone(), status.conditions[0].reason.clone())
     }
@@ -114,42 +114,46 @@ mod tests {
         registry.refused("a", REFUSAL.to_owned());
         assert!(registry.nodes().is_empty());
 
-        registry.connected("a", &Hello::default(), 0);
+        registry.connected("a", &Hello::default(), Monotonic(0));
         registry.refused("a", REFUSAL.to_owned());
-        registry.disconnected("a", 0);
-        let silent = message(&registry, unreachable_at);
+        registry.disconnected("a", Monotonic(0));
+        let silent = message(&registry, Monotonic(unreachable_at));
         assert!(silent.contains("not responding"), "{silent}");
 
         registry.refused("a", REFUSAL.to_owned());
-        assert_eq!(ready(&registry, UNREACHABLE_MS).0, "True", "the node keeps its time to reconnect");
-        assert_eq!(ready(&registry, unreachable_at).1, reason::UNREACHABLE);
-        assert_eq!(message(&registry, unreachable_at), REFUSAL);
+        assert_eq!(
+            ready(&registry, Monotonic(UNREACHABLE_MS)).0,
+            "True",
+            "the node keeps its time to reconnect"
+        );
+        assert_eq!(ready(&registry, Monotonic(unreachable_at)).1, "Unreachable");
+        assert_eq!(message(&registry, Monotonic(unreachable_at)), REFUSAL);
 
-        registry.connected("a", &Hello::default(), 0);
-        registry.disconnected("a", 0);
-        assert_eq!(message(&registry, unreachable_at), silent);
+        registry.connected("a", &Hello::default(), Monotonic(0));
+        registry.disconnected("a", Monotonic(0));
+        assert_eq!(message(&registry, Monotonic(unreachable_at)), silent);
     }
 
     #[test]
     fn unreachable_node_has_ready_unknown() {
         let unknown = ("Unknown".to_owned(), "Unreachable".to_owned());
         let mut registry = NodeRegistry::default();
-        registry.connected("a", &Hello::default(), 0);
-        assert_eq!(ready(&registry, 60_000).0, "True", "the stream is open");
-        registry.disconnected("a", 60_000);
+        registry.connected("a", &Hello::default(), Monotonic(0));
+        assert_eq!(ready(&registry, Monotonic(60_000)).0, "True", "the stream is open");
+        registry.disconnected("a", Monotonic(60_000));
         assert_eq!(
-            ready(&registry, 60_000 + UNREACHABLE_MS).0,
+            ready(&registry, Monotonic(60_000 + UNREACHABLE_MS)).0,
             "True",
             "it may be on its way to another replica"
         );
         for later in [1, 1_000_000_000] {
-            assert_eq!(ready(&registry, 60_000 + UNREACHABLE_MS + later), unknown);
+            assert_eq!(ready(&registry, Monotonic(60_000 + UNREACHABLE_MS + later)), unknown);
         }
         // A node that was known before an operator restart and has not reconnected.
         let mut registry = NodeRegistry::default();
-        registry.await_reconnect("a", None, 0);
-        assert!(!registry.settled(RECONNECT_MS), "nothing is said of it yet");
-        assert!(registry.settled(RECONNECT_MS + 1));
-        assert_eq!(ready(&registry, RECONNECT_MS + 1), unknown);
+        registry.await_reconnect("a", None, Monotonic(0));
+        assert!(!registry.settled(Monotonic(RECONNECT_MS)), "nothing is said of it yet");
+        assert!(registry.settled(Monotonic(RECONNECT_MS + 1)));
+        assert_eq!(ready(&registry, Monotonic(RECONNECT_MS + 1)), unknown);
     }
 }

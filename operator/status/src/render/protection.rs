@@ -1,9 +1,8 @@
 //! Renders the statuses of an XdpProtection and its XdpMitigations.
 
-use sluice_crds::{
-    Condition, DroppedSummary, MAX_WARNINGS, XdpMitigationStatus, XdpProtectionStatus, reason,
-};
+use sluice_crds::{Condition, DroppedSummary, MAX_WARNINGS, XdpMitigationStatus, XdpProtectionStatus};
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
+use sluice_problem::Reason;
 
 use super::conditions::{Conditions, FIXED_GENERATION};
 use super::filter::warnings;
@@ -44,9 +43,10 @@ pub fn mitigation_status(
         let UpstreamInfo { sent_to, problem, .. } = input.upstream.clone();
         let is_ready = problem.is_none();
         let sent = format!("announced to {}{}", sent_to.join(", "), input.upstream.remark());
-        let (why, message) = problem.unwrap_or((reason::PROGRAMMED, sent));
+        let (why, message) =
+            problem.map_or((Reason::Programmed, sent), |problem| (problem.reason, problem.message));
         upstream.announced_to = sent_to;
-        status.message = (why == reason::NOT_ANNOUNCED).then(|| message.clone());
+        status.message = (why == Reason::NotAnnounced).then(|| message.clone());
         status.conditions =
             Conditions::new(previous, FIXED_GENERATION, now).conclude(input, is_ready, why, message);
     }

@@ -1,28 +1,24 @@
 //! Decides whether an accepted object is Ready, and words the condition's message.
 
-use sluice_crds::reason;
-use sluice_lint::Reason;
 use sluice_policy::{Share, short_list};
+use sluice_problem::{Problem, Reason};
 
 use crate::input::{BalancerInfo, Detail, StatusInput};
-use crate::progress::NodeCounts;
-
-/// The reason of an agent's warning about packets that are too large for the tunnel.
-pub(super) const PACKETS_MERGED: &str = "PacketsMerged";
+use crate::progress::{NodeCounts, NodeProblem};
 
 /// The contents of the Ready condition.
 pub(super) struct Readiness {
     pub is_ready: bool,
-    pub reason: &'static str,
+    pub reason: Reason,
     pub message: String,
 }
 
 impl Readiness {
     fn ready(message: String) -> Readiness {
-        Readiness { is_ready: true, reason: reason::PROGRAMMED, message }
+        Readiness { is_ready: true, reason: Reason::Programmed, message }
     }
 
-    fn not_ready(reason: &'static str, message: String) -> Readiness {
+    fn not_ready(reason: Reason, message: String) -> Readiness {
         Readiness { is_ready: false, reason, message }
     }
 }
@@ -48,7 +44,7 @@ pub(super) fn readiness(input: &StatusInput, counts: &NodeCounts) -> Readiness {
 fn check_rollout_and_expiry(input: &StatusInput, counts: &NodeCounts, progress: &str) -> Option<Readiness> {
     if let Some(rollout) = input.rollout()
         && rollout.is_deletion()
-        && let Some((why, message)) = rollout.unfinished_condition()
+        && let Some(Problem { reason: why, message }) = rollout.unfinished_condition()
     {
         return Some(Readiness::not_ready(why, message));
     }
@@ -59,12 +55,12 @@ fn check_rollout_and_expiry(input: &StatusInput, counts: &NodeCounts, progress: 
     }
 
     let rollout = input.rollout()?;
-    let (why, message) = rollout.unfinished_condition()?;
+    let Problem { reason: why, message } = rollout.unfinished_condition()?;
     let (updated_nodes, _) = rollout.summary.updated;
     let is_unapplied = updated_nodes == 0 && rollout.summary.until.is_none();
-    if why == reason::ROLLING_OUT && is_unapplied && counts.rejected > 0 {
+    if why == Reason::RollingOut && is_unapplied && counts.rejected > 0 {
         let message = format!("{progress}; {message}{}", first_failure(counts));
-        return Some(Readiness::not_ready(reason::BLOCKED, message));
+        return Some(Readiness::not_ready(Reason::Blocked, message));
     }
     Some(Readiness::not_ready(why, format!("{progress}; {message}")))
 }
@@ -74,45 +70,45 @@ fn check_nodes(input: &StatusInput, counts: &NodeCounts, progress: &str) -> Opti
     if counts.desired == 0 {
         let exclusion = input.balancer().and_then(|balancer| balancer.exclusion.as_deref());
         let cause = exclusion.unwrap_or("check nodeSelector against the nodes' labels");
-        return Some(Readiness::not_ready(reason::NO_NODES, format!("no node is selected: {cause}")));
+        return Some(Readiness::not_ready(Reason::NoNodes, format!("no node is selected: {cause}")));
     }
     if let Some(vip) = input.balancer().and_then(|balancer| balancer.blackholed) {
         let message = format!(
             "a blackhole route for {vip} is announced because of a flood: see kubectl sluice mitigations"
         );
-        return Some(Readiness::not_ready(reason::BLACKHOLED, message));
+        return Some(Readiness::not_ready(Reason::Blackholed, message));
     }
-    if counts.failing.iter().any(|(_, why, _)| why == reason::SESSION_DOWN) {
+    if counts.failing.iter().any(|failing| failing.problem.reason == Reason::SessionDown) {
         return Some(Readiness::not_ready(
-            reason::SESSION_DOWN,
+            Reason::SessionDown,
             format!("{progress}{}", first_failure(counts)),
         ));
     }
-    let is_ahead = |(_, why, _): &(String, String, String)| why == reason::EPOCH_AHEAD;
+    let is_ahead = |failing: &NodeProblem| failing.problem.reason == Reason::EpochAhead;
     if counts.rejected > 0 && counts.failing.iter().all(is_ahead) {
         let message = format!(
             "{progress}, and {} keep their earlier policies{}",
             counts.rejected,
             first_failure(counts)
         );
-        return Some(Readiness::not_ready(reason::EPOCH_AHEAD, message));
+        return Some(Readiness::not_ready(Reason::EpochAhead, message));
     }
     if counts.rejected > 0 {
         let message = format!("{progress}, {} rejected it{}", counts.rejected, first_failure(counts));
-        return Some(Readiness::not_ready(reason::REJECTED, message));
+        return Some(Readiness::not_ready(Reason::Rejected, message));
     }
     if let Some(warning) = input.warnings().iter().find(|warning| warning.reason == Reason::SetNotLoaded) {
         return Some(Readiness::not_ready(
-            reason::UNKNOWN_SET,
+            Reason::UnknownSet,
             format!("{progress}; a rule {}", warning.message),
         ));
     }
     if has_too_many_unreachable(input, counts) {
         let message = format!("{progress}, {} unreachable{}", counts.unreachable, first_failure(counts));
-        return Some(Readiness::not_ready(reason::UNREACHABLE, message));
+        return Some(Readiness::not_ready(Reason::Unreachable, message));
     }
     if counts.programmed + counts.unreachable < counts.desired {
-        return Some(Readiness::not_ready(reason::PENDING, progress.to_owned()));
+        return Some(Readiness::not_ready(Reason::Pending, progress.to_owned()));
     }
     None
 }
@@ -132,17 +128,14 @@ fn has_too_many_unreachable(input: &StatusInput, counts: &NodeCounts) -> bool {
 
 /// Describes the first failing node, as a suffix for a message.
 fn first_failure(counts: &NodeCounts) -> String {
-    match counts.failing.first() {
-        Some((node, why, detail)) => format!("; {node}: {why}: {detail}"),
-        None => String::new(),
-    }
+    counts.failing.first().map_or_default(|failing| format!("; {failing}"))
 }
 
 /// Returns `None` if the object announces nothing to routers.
 fn check_upstream(input: &StatusInput, progress: &str) -> Option<Readiness> {
     let upstream = &input.upstream;
-    if let Some((why, message)) = &upstream.problem {
-        return Some(Readiness::not_ready(why, format!("{progress}; {message}")));
+    if let Some(Problem { reason, message }) = &upstream.problem {
+        return Some(Readiness::not_ready(*reason, format!("{progress}; {message}")));
     }
     if upstream.sent_to.is_empty() {
         return None;
@@ -154,41 +147,41 @@ fn check_upstream(input: &StatusInput, progress: &str) -> Option<Readiness> {
 /// Checks that a programmed load balancer receives and serves its traffic.
 fn check_balancer(balancer: &BalancerInfo, progress: &str) -> Option<Readiness> {
     if let Some(conflict) = &balancer.conflict {
-        return Some(Readiness::not_ready(reason::ADDRESS_IN_USE, conflict.clone()));
+        return Some(Readiness::not_ready(Reason::AddressInUse, conflict.clone()));
     }
     if let Some(service) = &balancer.empty_service {
         let message = format!(
             "Service {service} has no ready endpoints: check that it exists, that its selector matches pods, and that they \
              are ready"
         );
-        return Some(Readiness::not_ready(reason::NO_HEALTHY_BACKENDS, message));
+        return Some(Readiness::not_ready(Reason::NoHealthyBackends, message));
     }
     if !balancer.unserved.is_empty() {
         let unserved = short_list(&balancer.unserved, 1, ", ");
         let message = format!("no healthy backend serves {unserved}: see status.backends");
-        return Some(Readiness::not_ready(reason::NO_HEALTHY_BACKENDS, message));
+        return Some(Readiness::not_ready(Reason::NoHealthyBackends, message));
     }
     if let Some(message) = failing_check(balancer) {
-        return Some(Readiness::not_ready(reason::CHECKS_FAILING, message));
+        return Some(Readiness::not_ready(Reason::ChecksFailing, message));
     }
     if balancer.awaits_tunnel_check {
         return Some(Readiness::not_ready(
-            reason::PENDING,
+            Reason::Pending,
             format!("{progress}; the nodes are checking the tunnel"),
         ));
     }
     if balancer.awaits_rules {
         let message = format!("{progress}; waiting for kube-proxy to load the Service");
-        return Some(Readiness::not_ready(reason::PENDING, message));
+        return Some(Readiness::not_ready(Reason::Pending, message));
     }
     if let Some((vip, node)) = &balancer.stranded {
         let message = format!(
             "node {node} announces {vip} and has neither a ready pod nor a tunnel to one: if Services share this address, run their \
              pods on one node or set externalTrafficPolicy: Cluster"
         );
-        return Some(Readiness::not_ready(reason::NO_HEALTHY_BACKENDS, message));
+        return Some(Readiness::not_ready(Reason::NoHealthyBackends, message));
     }
-    let (why, message) = balancer.unannounced.clone()?;
+    let Problem { reason: why, message } = balancer.unannounced.clone()?;
     Some(Readiness::not_ready(why, message))
 }
 
@@ -225,8 +218,8 @@ fn ready_message(input: &StatusInput, counts: &NodeCounts, progress: String) -> 
             return format!("{progress}; {}", conflict.message());
         }
     }
-    if let Some(note) = counts.notes.get(PACKETS_MERGED) {
-        return format!("{progress}; {PACKETS_MERGED}: {note}");
+    if let Some(note) = counts.notes.get(&Reason::PacketsMerged) {
+        return format!("{progress}; {}: {note}", Reason::PacketsMerged);
     }
     if input.balancer().is_some_and(|balancer| balancer.has_unconfirmed_tunnel) {
         return format!(
@@ -243,16 +236,16 @@ fn expired(expiry: i64, counts: &NodeCounts) -> Readiness {
     let nodes = |count| if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
     if counts.expired_but_active > 0 {
         let message = format!("{expired}; it is still enforced on {}", nodes(counts.expired_but_active));
-        return Readiness::not_ready(reason::PENDING, message);
+        return Readiness::not_ready(Reason::Pending, message);
     }
     if counts.expired_but_unreachable > 0 {
         let message = format!(
             "{expired}; {} became unreachable while enforcing it",
             nodes(counts.expired_but_unreachable)
         );
-        return Readiness::not_ready(reason::UNREACHABLE, message);
+        return Readiness::not_ready(Reason::Unreachable, message);
     }
-    Readiness { is_ready: true, reason: reason::EXPIRED, message: format!("{expired}: no node enforces it") }
+    Readiness { is_ready: true, reason: Reason::Expired, message: format!("{expired}: no node enforces it") }
 }
 
 /// Describes how many nodes have the object.

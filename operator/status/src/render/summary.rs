@@ -2,7 +2,7 @@
 
 use sluice_crds::{FailingNode, InterfaceSummary, NodeSummary};
 
-use crate::progress::NodeCounts;
+use crate::progress::{NodeCounts, NodeProblem};
 
 /// The schema's limit on the length of a message.
 pub const MESSAGE_CHARS: usize = 1024;
@@ -23,10 +23,10 @@ pub fn node_summary(counts: &NodeCounts) -> NodeSummary {
         failing: counts
             .failing
             .iter()
-            .map(|(node, reason, message)| FailingNode {
+            .map(|NodeProblem { node, problem }| FailingNode {
                 node: node.clone(),
-                reason: reason.clone(),
-                message: message.chars().take(MESSAGE_CHARS).collect(),
+                reason: problem.reason.to_string(),
+                message: problem.message.chars().take(MESSAGE_CHARS).collect(),
             })
             .collect(),
     }

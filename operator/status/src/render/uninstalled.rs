@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sluice_crds::{Condition, Kind, MitigationPhase, condition_type, reason};
+use sluice_crds::{Condition, Kind, MitigationPhase, condition_type};
 use sluice_index::ObjectKey;
 use sluice_policy::short_list;
+use sluice_problem::Reason;
 
 use crate::render::conditions::{Conditions, FIXED_GENERATION};
 use crate::writer::ExistingStatus;
 
-/// Reason of a condition after an uninstall.
-const DETACHED: &str = "Detached";
 /// Maximum number of nodes that a message names.
 const MAX_NAMED_NODES: usize = 10;
 /// The `observedGeneration` of an object that the operator has never seen.
@@ -72,9 +71,9 @@ fn policy_status(previous: &Value, message: &str, now: jiff::Timestamp) -> Value
     let previous = conditions_of(previous);
     let mut conditions = Conditions::new(&previous, generation.max(0), now);
     for kind in [condition_type::PROGRAMMED, condition_type::READY] {
-        conditions.set(kind, false, DETACHED, message.to_owned());
+        conditions.set(kind, false, Reason::Detached, message.to_owned());
     }
-    conditions.set(condition_type::STALLED, true, DETACHED, message.to_owned());
+    conditions.set(condition_type::STALLED, true, Reason::Detached, message.to_owned());
     json!({"observedGeneration": generation, "conditions": conditions.finish()})
 }
 
@@ -85,7 +84,7 @@ fn node_status(status: Value, is_detached: bool, now: jiff::Timestamp) -> Value 
     let mut status = if status.is_object() { status } else { json!({}) };
     if is_detached {
         let message = "Sluice was uninstalled and this node was detached; it enforces no policy";
-        conditions.set(condition_type::READY, false, DETACHED, message.to_owned());
+        conditions.set(condition_type::READY, false, Reason::Detached, message.to_owned());
         let nics = status.get_mut("nics").and_then(Value::as_array_mut).into_iter().flatten();
         for nic in nics.filter_map(Value::as_object_mut) {
             nic.remove("xdpMode");
@@ -93,7 +92,7 @@ fn node_status(status: Value, is_detached: bool, now: jiff::Timestamp) -> Value 
     } else {
         let message = "Sluice was uninstalled, but this node could not be detached and may still enforce its last plan; \
                        run `sluice-agent detach --forget` on it, or reboot it";
-        conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, message.to_owned());
+        conditions.set_unknown(condition_type::READY, Reason::Unreachable, message.to_owned());
     }
     status["conditions"] = json!(conditions.finish());
     status

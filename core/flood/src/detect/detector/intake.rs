@@ -99,7 +99,8 @@ impl Detector {
 }
 
 fn add_to_tally(tally: &mut Tally, sample: &Sample, packet: &Packet, nets: Nets, dropper: Option<Dropper>) {
-    let group = PacketGroup { destination: nets.host, prefix: nets.prefix, vector: Vector::of(packet), dropper };
+    let group =
+        PacketGroup { destination: nets.host, prefix: nets.prefix, vector: Vector::of(packet), dropper };
     let mut packets = f64::from(sample.rate);
     if sample.is_trickled {
         // The rule has dropped the other packets that the sample stands for.

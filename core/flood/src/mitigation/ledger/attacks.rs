@@ -71,7 +71,7 @@ impl Ledger {
             if is_reading_due {
                 total_peak.add(self.total_rate(records(), now));
             }
-            let floods = records().filter(|record| record.escalation.is_none());
+            let floods = records().filter(|record| record.kind.escalation().is_none());
             attack.peak = floods.map(|record| record.peak).fold(total_peak.rate(), Rate::max);
             for record in records().filter(|record| !record.is_lifted) {
                 attack.add_vectors(&record.vectors);
@@ -130,8 +130,8 @@ impl Ledger {
             matches!(record.phase, Observed | AwaitingApproval) && !record.is_in_doubt()
         }) {
             let record = &self.records[position];
-            let allowed_per_second =
-                f64::from(record.limit.map_or(0, |limit| limit.per_second)) * record.armed_by.len() as f64;
+            let allowed_per_second = f64::from(record.kind.limit().map_or(0, |limit| limit.rate.per_second))
+                * record.kind.armed_by().len() as f64;
             // The leader prefers its own samples, because a node's report is up to two seconds old.
             let is_sampled = self.readings.contains_key(&record.name);
             let rate = if is_sampled { self.rate(record, now) } else { self.armed.rate(&record.name, now) };

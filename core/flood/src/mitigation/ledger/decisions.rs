@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use sluice_plan::FlowLimit;
-
 use super::{Ledger, standby};
 use crate::mitigation::record::{Mitigation, MitigationPhase};
 
@@ -41,20 +39,22 @@ impl Ledger {
     pub fn approve_limit(&mut self, name: &str, per_second: u32) -> Result<MitigationPhase, DecisionError> {
         let position = self.position_of(name)?;
         let record = &self.records[position];
-        let limit = record.limit.ok_or_else(|| DecisionError::NoLimit(name.to_owned()))?;
+        let limit = record.kind.limit().ok_or_else(|| DecisionError::NoLimit(name.to_owned()))?;
         let is_stated_capacity = !record.is_doubtful;
         if is_stated_capacity {
             return Err(DecisionError::LimitIsStated(name.to_owned()));
         }
-        let proposed = record.proposed_limit.unwrap_or(limit.per_second);
+        let proposed = limit.proposed_per_second.unwrap_or(limit.rate.per_second);
         if !(1..=proposed).contains(&per_second) {
             return Err(DecisionError::LimitOutOfRange { name: name.to_owned(), proposed });
         }
         let phase = self.approve(position)?;
         let record = self.edit(position);
         record.is_approved = true;
-        record.proposed_limit = Some(proposed);
-        record.limit = Some(FlowLimit { per_second, ..limit });
+        if let Some(limit) = record.kind.limit_mut() {
+            limit.proposed_per_second = Some(proposed);
+            limit.rate.per_second = per_second;
+        }
         record.revision += 1;
         Ok(phase)
     }
@@ -74,7 +74,7 @@ impl Ledger {
         let record = &self.records[position];
         let name = record.name.clone();
         let phase = record.phase;
-        let is_active_escalation = record.is_active() && record.escalation.is_some();
+        let is_active_escalation = record.is_active() && record.kind.escalation().is_some();
         let has_active_rules = record.is_active() && !record.patterns.is_empty();
         match phase {
             Enforced | Announced => {}
@@ -98,12 +98,12 @@ impl Ledger {
         if record.phase == MitigationPhase::Rejected {
             return Ok(MitigationPhase::Rejected);
         }
-        if record.is_active() && record.escalation.is_some() {
+        if record.is_active() && record.kind.escalation().is_some() {
             self.decide_escalation(position, false);
             return Ok(MitigationPhase::Rejected);
         }
         // A limit that a node has chosen is doubtful. Any other limit is a capacity that a user has stated.
-        let is_stated_capacity = record.limit.is_some() && !record.is_doubtful;
+        let is_stated_capacity = record.is_limit() && !record.is_doubtful;
         if record.phase == MitigationPhase::Enforced && is_stated_capacity {
             return Err(DecisionError::StatedCapacity(record.name.clone()));
         }

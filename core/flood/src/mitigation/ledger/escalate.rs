@@ -40,9 +40,11 @@ impl Context<'_> {
     ///
     /// A node with a session could announce any route itself. Other lone witnesses must not gain that power through their samples.
     fn trusts(&self, flood: &Mitigation) -> bool {
-        let lone_witness =
-            if let [node] = &flood.armed_by[..] { Some(node) } else { flood.sole_witness.as_ref() };
-        lone_witness.is_none_or(|node| self.network.is_speaker(node, &self.upstream.peers))
+        let is_speaker = |node: &str| self.network.is_speaker(node, &self.upstream.peers);
+        match flood.kind.armed_by() {
+            [node] => is_speaker(node),
+            _ => flood.kind.sole_witness().is_none_or(|witness| witness.node().is_some_and(is_speaker)),
+        }
     }
 }
 
@@ -269,7 +271,7 @@ fn flow_spec_doubt(
 
 /// Returns the hold time of an earlier escalation of the same kind, if that was announced until its deadline and has ended recently.
 fn outlasted_hold_ms(earlier: &Mitigation, flood: &Mitigation, route: &Route, now: i64) -> Option<i64> {
-    let escalation = earlier.escalation.as_ref()?;
+    let escalation = earlier.kind.escalation()?;
     let ended = earlier.ended?;
     let is_same_kind = earlier.target == flood.target && escalation.route.vector() == route.vector();
     let ran_until_deadline = earlier.is_approved && ended >= earlier.deadline;

@@ -33,7 +33,7 @@ impl Ledger {
     /// Lifts, extends or ends the record if it is an active escalation.
     fn advance_escalation(&mut self, position: usize, protections: &[&Protection], now: i64) {
         let record = self.records[position].clone();
-        let Some(escalation) = &record.escalation else { return };
+        let Some(escalation) = record.kind.escalation() else { return };
         if !record.is_active() {
             return;
         }
@@ -79,7 +79,7 @@ impl Ledger {
     pub(super) fn decide_escalation(&mut self, position: usize, approve: bool) {
         let now = self.now;
         let record = self.edit(position);
-        record.deadline = now + record.escalation.as_ref().map_or(0, |escalation| escalation.hold_ms);
+        record.deadline = now + record.kind.escalation().map_or(0, |escalation| escalation.hold_ms);
         record.is_approved = approve;
         record.message = None;
         self.set_phase(
@@ -91,7 +91,7 @@ impl Ledger {
     /// Whether a router may have dropped the flood after `since`. Its rules then stay on the nodes, ready for its return.
     pub(super) fn is_hidden(&self, flood: &Mitigation, since: i64) -> bool {
         let hides_flood = |record: &Mitigation| {
-            let Some(escalation) = &record.escalation else { return false };
+            let Some(escalation) = record.kind.escalation() else { return false };
             let is_blackhole_of_target =
                 escalation.route == Route::Blackhole && record.target == flood.target;
             let covers_flood = escalation.parent == flood.name || is_blackhole_of_target;
@@ -109,7 +109,7 @@ impl Ledger {
             .records
             .iter()
             .filter(move |record| record.is_active() && record.protection_uid == protection_uid);
-        active.filter_map(|record| Some((&**record, record.escalation.as_ref()?)))
+        active.filter_map(|record| Some((&**record, record.kind.escalation()?)))
     }
 
     /// Records a flood's current rate.

@@ -50,7 +50,7 @@ impl Ledger {
         let mut groups = Vec::from_iter(rates.filter(|(group, _)| is_filtered(group)));
 
         let known = self.active_positions(|record| {
-            record.protection_uid == protection.object.uid && record.filtered.is_some()
+            record.protection_uid == protection.object.uid && record.kind.filtered().is_some()
         });
         let mut continued = Vec::new();
         for &position in &known {

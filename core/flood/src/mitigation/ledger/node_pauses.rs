@@ -36,11 +36,14 @@ impl Ledger {
 
 /// Returns `None` unless a node that has the record's rules is paused. Each of `nodes` has a name, and true if it is paused.
 fn pause_of(record: &Mitigation, nodes: &[(&str, bool)]) -> Option<NodePause> {
-    let named = if record.is_standby() { &record.armed_by } else { record.sole_witness.as_slice() };
+    let named = record.kind.armed_by();
     // A full list of names may lack further nodes.
     let may_be_on_all = named.is_empty() || named.len() >= MAX_NAMED;
-    let mut with_rules =
-        nodes.iter().filter(|(node, _)| may_be_on_all || named.iter().any(|name| name == node));
+    let has_rules = |node: &str| match record.kind.sole_witness() {
+        Some(witness) => witness.node() == Some(node),
+        None => may_be_on_all || named.iter().any(|name| name == node),
+    };
+    let mut with_rules = nodes.iter().filter(|(node, _)| has_rules(node));
     let paused: Vec<&str> =
         with_rules.clone().filter(|(_, is_paused)| *is_paused).map(|(node, _)| *node).collect();
     if paused.is_empty() {

@@ -28,17 +28,21 @@ impl Ledger {
         for position in
             self.active_positions(|record| record.name == name && record.phase == MitigationPhase::Enforced)
         {
-            match (&self.records[position].load_failure, &failure) {
-                (None, Some(_)) => {
-                    self.edit(position).load_failure.clone_from(&failure);
-                    self.changes.transitions.push(self.records[position].clone());
-                }
-                (Some(_), None) => self.edit(position).load_failure = None,
-                // New figures are committed with the next renewal.
-                (Some(known), Some(new)) if known != new => {
-                    Arc::make_mut(&mut self.records[position]).load_failure.clone_from(&failure);
-                }
-                _ => {}
+            let known = self.records[position].kind.load_failure();
+            if known == failure.as_deref() {
+                continue;
+            }
+            let is_new = known.is_none();
+            // New figures of a known failure are committed with the next renewal.
+            let record = if is_new || failure.is_none() {
+                self.edit(position)
+            } else {
+                Arc::make_mut(&mut self.records[position])
+            };
+            let Some(rules) = record.kind.mined_mut() else { continue };
+            rules.load_failure.clone_from(&failure);
+            if is_new {
+                self.changes.transitions.push(self.records[position].clone());
             }
         }
     }
@@ -47,8 +51,11 @@ impl Ledger {
         if !self.records[position].patterns.is_empty() {
             self.note_rate(position, report.at_nodes, now).flow_spec.clone_from(&report.flow_spec);
         }
-        if report.is_confirmed && self.records[position].sole_witness.is_some() {
-            self.edit(position).sole_witness = None;
+        if report.is_confirmed
+            && self.records[position].kind.sole_witness().is_some()
+            && let Some(rules) = self.edit(position).kind.mined_mut()
+        {
+            rules.sole_witness = None;
         }
         if report.is_overridden && !self.records[position].is_overridden {
             self.edit(position).is_overridden = true;

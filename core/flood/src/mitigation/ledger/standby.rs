@@ -11,7 +11,7 @@ use sluice_policy::{Defence, Protection};
 use super::{Ledger, hold_down_ms};
 use crate::detect::{CapturedPacket, Rate};
 use crate::mine::Packet;
-use crate::mitigation::record::{Mitigation, MitigationPhase};
+use crate::mitigation::record::{Mitigation, MitigationKind, MitigationPhase, NodeDefence, NodeLimit};
 use crate::standby::{Report, Rule, Traffic};
 
 /// The longest gap between the reports of a connected node.
@@ -175,20 +175,26 @@ impl Ledger {
     fn commit_figures(&mut self, position: usize, report: &Report) {
         let record = self.edit(position);
         // An approval must not follow the limits that nodes report.
-        if record.is_approved || record.limit == report.limit {
+        if record.is_approved || record.kind.limit().map(|limit| limit.rate) == report.limit {
             return;
         }
         let running = self.armed.of(&self.records[position].name).filter(|armed| !armed.has_ended);
         let largest = running.filter_map(|armed| armed.limit).max_by_key(|limit| limit.per_second);
-        if largest.is_some() {
-            self.edit(position).limit = largest;
+        if let Some(rate) = largest
+            && let Some(limit) = self.edit(position).kind.limit_mut()
+        {
+            limit.rate = rate;
         }
     }
 
     fn add_arming_node(&mut self, position: usize, node: &str) {
-        let armed_by = &self.records[position].armed_by;
-        if armed_by.len() < MAX_NAMED && !armed_by.iter().any(|named| named == node) {
-            self.edit(position).armed_by.push(node.to_owned());
+        let armed_by = self.records[position].kind.armed_by();
+        if armed_by.len() < MAX_NAMED
+            && !armed_by.iter().any(|named| named == node)
+            && let MitigationKind::Defence(NodeDefence { armed_by, .. })
+            | MitigationKind::Limit(NodeLimit { armed_by, .. }) = &mut self.edit(position).kind
+        {
+            armed_by.push(node.to_owned());
         }
     }
 
@@ -218,10 +224,14 @@ impl Ledger {
         let record = &self.records[position];
         let is_enforced =
             report.is_automatic && report.ended_ms_ago.is_none() && protection.limits_automatically();
-        if is_enforced && !record.is_automatic && !record.is_approved {
-            let record = self.edit(position);
-            record.is_automatic = true;
-            record.limit = report.limit;
+        if is_enforced
+            && !record.kind.is_automatic_limit()
+            && !record.is_approved
+            && let Some(rate) = report.limit
+            && let Some(limit) = self.edit(position).kind.limit_mut()
+        {
+            limit.is_automatic = true;
+            limit.rate = rate;
         }
     }
 
@@ -264,12 +274,13 @@ fn list_banned_sources(record: &mut Mitigation, report: &Report) {
     if report.banned.is_empty() {
         return;
     }
-    let room = MAX_FOLLOWED.saturating_sub(record.listed.len());
-    record.listed.extend(report.banned.iter().take(room));
+    let MitigationKind::Defence(NodeDefence { banned, .. }) = &mut record.kind else { return };
+    let room = MAX_FOLLOWED.saturating_sub(banned.len());
+    banned.extend(report.banned.iter().take(room));
     if let Some(pattern) = record.patterns.first_mut()
         && pattern.defence() == Some(Defence::HeavySources)
     {
-        pattern.list_sources(record.listed.iter().copied());
+        pattern.list_sources(banned.iter().copied());
     }
 }
 

@@ -31,7 +31,7 @@ impl Mitigation {
 
     /// Returns the traffic against which nodes must arm no defence, because a user has rejected this mitigation.
     pub fn rejections(&self) -> impl Iterator<Item = Rejection> {
-        let is_rejected = self.is_active() && self.phase == MitigationPhase::Rejected && self.limit.is_none();
+        let is_rejected = self.is_active() && self.phase == MitigationPhase::Rejected && !self.is_limit();
         let rejected_patterns = if is_rejected { self.patterns.as_slice() } else { &[] };
         let services = rejected_patterns.iter().map(Pattern::service);
         services.map(|(protocol, destination_port)| Rejection {
@@ -44,7 +44,7 @@ impl Mitigation {
     /// Returns the defence that nodes may arm because a user has approved this record.
     pub fn approval(&self) -> Option<Approval> {
         let is_approved = self.is_standby() && self.is_approved && self.phase == MitigationPhase::Enforced;
-        if !is_approved || self.limit.is_some() {
+        if !is_approved || self.is_limit() {
             return None;
         }
         let defence = self.defence()?;
@@ -73,7 +73,7 @@ impl Mitigation {
             target: self.target,
             protocol: protocol?,
             ports: port?..=port?,
-            limit: self.limit?,
+            limit: self.kind.limit()?.rate,
             shares: Vec::new(),
         })
     }

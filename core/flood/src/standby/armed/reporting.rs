@@ -13,7 +13,7 @@ impl Armed {
     /// Whether the leader should get reports on the rule. A proposal that needs an approval waits until its flood has lasted.
     pub(in crate::standby) fn is_worth_reporting(&self, settings: &Standby) -> bool {
         let lasted_ms = self.flooded_at - self.armed_at;
-        match self.limit.as_ref().map(|limit| limit.origin) {
+        match self.kind.limit().map(|limit| limit.origin) {
             // Sparse samples may have armed it below the capacity.
             Some(Origin::User | Origin::Automatic) => self.total_dropped > 0,
             Some(Origin::Unapproved) => true,
@@ -32,7 +32,7 @@ impl Armed {
         if !is_due || !self.is_worth_reporting(settings) {
             return None;
         }
-        let limit = self.limit.as_ref();
+        let limit = self.kind.limit();
         self.reported_at = Some(now);
         if self.ended.is_some() {
             self.final_reports += 1;
@@ -57,7 +57,7 @@ impl Armed {
             usual: limit.filter(|limit| limit.origin != Origin::User).map(|limit| limit.estimate.usual),
             evidence: self.evidence.clone(),
             is_proposed: self.is_proposed,
-            banned: self.banned.iter().copied().collect(),
+            banned: self.kind.banned().iter().copied().collect(),
             spared: self.spared.iter().copied().collect(),
         })
     }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::mine::{DNS_PORT, Packet, Reaction, has_recurring_flows, ranked, reflector_port};
-use crate::standby::armed::{Armed, Ending, Tested, Truncated};
+use crate::standby::armed::{Armed, ArmedKind, Ending, Tested, Truncated, Truncation};
 use crate::standby::defence::{Arrival, Case, Context, Defence, Judged};
 use crate::standby::knowledge::Knowledge;
 use crate::standby::limit::network_of;
@@ -167,11 +167,15 @@ fn start_trial(case: &mut Case) -> Option<Armed> {
         if case.knowledge.mistakes.contains_key(&rule) { Wait::SlowApplication } else { Wait::Application };
     let mut probes = Probes { wait_ms: wait.milliseconds(), reached_at: now, ..Probes::default() };
     let mut armed = case.armed_rule().ended_by(move |armed, tested| probes.tick(armed, tested));
-    armed.truncated = Some(Truncated::Few);
     armed.has_trickle = false;
-    // If the node does not see the server's SYN-ACKs, only a challenge can prove a source.
-    armed.needs_challenge = is_forwarded;
-    armed.passes_stubs = stubs <= TUNING.leak_share * packets.len() as f64;
+    armed.kind = ArmedKind::Truncation(Truncation {
+        queries: Truncated::Few,
+        passes_stubs: stubs <= TUNING.leak_share * packets.len() as f64,
+        // If the node does not see the server's SYN-ACKs, only a challenge can prove a source.
+        needs_challenge: is_forwarded,
+        repeaters: Vec::new(),
+        warning: None,
+    });
     Some(armed)
 }
 
@@ -209,11 +213,12 @@ impl Probes {
             self.reached_at = tested.now;
             return None;
         }
-        let is_trial = armed.is_trial();
+        let ArmedKind::Truncation(truncation) = &mut armed.kind else { return None };
+        let is_trial = truncation.is_trial();
         self.add_probes(is_trial, tested);
         self.resolve_probes(is_trial, tested);
         if is_trial && self.outcomes.len() < TRIAL_QUERIES {
-            return self.continue_trial(armed, tested.now);
+            return self.continue_trial(truncation, tested.now);
         }
 
         let max_returned_share =
@@ -222,7 +227,7 @@ impl Probes {
             // After many forged sources, the rule was right, and only its flood has ended.
             return Some(if self.missing > KEPT_OUTCOMES { Ending::Expired } else { Ending::Lifted });
         }
-        self.watch_tcp(armed, tested);
+        self.watch_tcp(truncation, armed.rule.target.addr(), tested);
         None
     }
 
@@ -256,12 +261,12 @@ impl Probes {
     }
 
     /// Truncates queries until the trial has enough. The trial ends if too few arrive in time.
-    fn continue_trial(&self, armed: &mut Armed, now: i64) -> Option<Ending> {
+    fn continue_trial(&self, truncation: &mut Truncation, now: i64) -> Option<Ending> {
         if self.pending.len() + self.outcomes.len() >= TRIAL_QUERIES {
-            armed.truncated = Some(Truncated::None);
+            truncation.queries = Truncated::None;
             return None;
         }
-        armed.truncated = Some(Truncated::Few);
+        truncation.queries = Truncated::Few;
         (now - self.reached_at > LONGEST_WAIT_MS).then_some(Ending::Lifted)
     }
 
@@ -275,27 +280,26 @@ impl Probes {
     }
 
     /// Ends a trial by truncating all unknown sources. Warns, and stops answering, if resolvers seem unable to use TCP.
-    fn watch_tcp(&mut self, armed: &mut Armed, tested: &Tested) {
-        let address = armed.rule.target.addr();
+    fn watch_tcp(&mut self, truncation: &mut Truncation, address: IpAddr, tested: &Tested) {
         // A handshake proves nothing for long. It may come from a monitor inside the firewall.
         let has_tcp = tested.node.has_dns_over_tcp_clients(address);
-        if has_tcp || armed.is_trial() {
+        if has_tcp || truncation.is_trial() {
             self.reached_at = tested.now;
             self.is_reached = has_tcp;
         }
         let without_tcp_ms = tested.now - self.reached_at;
         // The repeaters so far may have got in before the rule, because the guard judges each query only after a wait.
         if without_tcp_ms <= LONGEST_WAIT_MS {
-            armed.repeaters.clear();
+            truncation.repeaters.clear();
         }
 
-        let mut udp_clients = ranked(armed.repeaters.iter());
+        let mut udp_clients = ranked(truncation.repeaters.iter());
         udp_clients.retain(|(_, repeats)| *repeats > 1);
         // A resolver repeats a truncated query over UDP only if TCP has failed.
         let has_failed = udp_clients.iter().any(|(client, _)| !client.is_stub);
-        let is_silenced = !self.is_reached && (has_failed || armed.truncated == Some(Truncated::Silenced));
+        let is_silenced = !self.is_reached && (has_failed || truncation.queries == Truncated::Silenced);
         let is_unanswered = is_silenced || (without_tcp_ms > UNANSWERED_MS && !udp_clients.is_empty());
-        armed.warning = is_unanswered.then_some(Warning::TruncationUnanswered(address));
-        armed.truncated = Some(if is_silenced { Truncated::Silenced } else { Truncated::Unknown });
+        truncation.warning = is_unanswered.then_some(Warning::TruncationUnanswered(address));
+        truncation.queries = if is_silenced { Truncated::Silenced } else { Truncated::Unknown };
     }
 }

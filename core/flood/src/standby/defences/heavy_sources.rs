@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::mine::{Packet, Reaction, is_stream, ranked};
-use crate::standby::armed::Armed;
+use crate::standby::armed::{Armed, ArmedKind};
 use crate::standby::defence::{Arrival, Case, Context, Defence, Judged};
 use crate::standby::knowledge::Knowledge;
 use crate::standby::node::{Node, NodeSample, Treatment};
@@ -135,7 +135,7 @@ impl HeavySources {
 impl Ban {
     fn into_rule(self, now: i64) -> Armed {
         let mut armed = Armed::new(&self.proposal, now);
-        armed.banned = self.sources;
+        armed.kind = ArmedKind::Ban(self.sources);
         armed
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::mine::{DNS_PORT, Reaction};
-use crate::standby::armed::{Armed, Ending, Tested};
+use crate::standby::armed::{Armed, ArmedKind, Ending, Tested};
 use crate::standby::defence::{Arrival, Case, Context, Defence, Judged, Suspicion};
 use crate::standby::excess::{Excess, ExcessSample};
 use crate::standby::knowledge::Knowledge;
@@ -82,7 +82,8 @@ impl Defence for RetryTest {
         }
         let mut answers = Answers::default();
         let mut armed = case.armed_rule().ended_by(move |armed, tested| answers.tick(armed, tested));
-        armed.passed_lengths = case.knowledge.requests.rare_lengths(&case.proposal).unwrap_or_default();
+        let passed_lengths = case.knowledge.requests.rare_lengths(&case.proposal).unwrap_or_default();
+        armed.kind = ArmedKind::RetryTest { passed_lengths };
         Some(armed)
     }
 }

@@ -68,7 +68,7 @@ impl Guard {
             && (reaction == Reaction::Accepted || (is_datagram && reaction.is_reply()));
         // The queries that pass a truncation may be the start of its flood, so they must not count as a crowd of clients.
         let is_under_truncation =
-            testing_rule.is_some_and(|position| self.armed[position].truncated.is_some());
+            testing_rule.is_some_and(|position| self.armed[position].kind.truncated().is_some());
         if is_served && !is_under_truncation {
             self.count_served(&judged, node);
         }

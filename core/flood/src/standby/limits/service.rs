@@ -9,7 +9,7 @@ use super::starvation::Starvation;
 use super::usual::Usual;
 use super::window::{Overload, WINDOW_MS, Window};
 use crate::detect::MAX_EVIDENCE;
-use crate::standby::armed::Armed;
+use crate::standby::armed::{Armed, ArmedKind};
 use crate::standby::limit::{Breakdown, Estimate, HEADROOM, Limit, Planned, source_of};
 use crate::standby::load::ServiceLoad;
 use crate::standby::node::NodeSample;
@@ -170,7 +170,7 @@ impl Service {
         self.doubted_at = Some(armed.flooded_at);
         // The traffic that a limit drops must never become usual.
         self.advance(!self.is_doubtful(now), settings, elapsed_ms, now);
-        let Some(limit) = &mut armed.limit else { return false };
+        let ArmedKind::Limit(limit) = &mut armed.kind else { return false };
         if self.is_examination_due(now) {
             self.examined_at = Some(now);
             self.describe_sources(&armed.rule, limit);

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use sluice_plan::{Hook, NodePlan, PolicyRef};
+use sluice_problem::Problem;
 
 use super::Attachments;
 use crate::bpf;
 use crate::datapath::interfaces::interface_exists;
 use crate::datapath::loaded_program::LoadedProgram;
 use crate::datapath::programs::Programs;
-use crate::error::{Error, Mismatch, Problem, Result};
+use crate::error::{Error, Mismatch, Result};
 use crate::foreign_program;
 use crate::link::{Link, Target};
 use crate::marks::selection_marks;
@@ -292,11 +293,7 @@ fn xdp_obstacle(interface: &LocalInterface) -> Option<Error> {
     }
     // NIC offloads affect only XDP. The network stack compensates for them before the tc hooks.
     let rejection = interface.rejection.as_ref()?;
-    Some(Error::InterfaceRefused {
-        interface: interface.name.clone(),
-        reason: rejection.reason.clone(),
-        detail: rejection.detail.clone(),
-    })
+    Some(Error::InterfaceRefused { interface: interface.name.clone(), problem: rejection.clone() })
 }
 
 fn target<'a>(selection: &Selection, program: &'a LoadedProgram) -> Target<'a> {

@@ -3,20 +3,15 @@
 use std::collections::BTreeSet;
 
 use sluice_plan::Hook;
+use sluice_problem::Reason;
 
 use super::{Attachments, Links};
-use crate::error::reason;
 use crate::outcome::InterfaceOutcome;
 use crate::select::{AttachPoint, Selection};
 
 /// The reasons of an attach that another program or the driver has prevented.
-const REFUSALS: [&str; 5] = [
-    reason::FOREIGN_PROGRAM,
-    reason::ATTACH_REFUSED,
-    reason::MTU_TOO_LARGE,
-    reason::LRO_ON,
-    reason::NO_TX_QUEUES,
-];
+const REFUSALS: [Reason; 5] =
+    [Reason::ForeignProgram, Reason::AttachRefused, Reason::MtuTooLarge, Reason::LroOn, Reason::NoTxQueues];
 
 /// Returns the interfaces on which an earlier process may have left XDP filters at tc.
 pub(super) fn inherited(links: &Links) -> BTreeSet<u32> {
@@ -37,7 +32,7 @@ impl Attachments {
     ) {
         for (selection, outcome) in results {
             let is_refused =
-                outcome.problem.as_ref().is_some_and(|problem| REFUSALS.contains(&problem.reason.as_str()));
+                outcome.problem.as_ref().is_some_and(|problem| REFUSALS.contains(&problem.reason));
             if selection.variant.hook == Hook::Xdp && is_refused {
                 self.without_xdp.insert(outcome.ifindex);
             }

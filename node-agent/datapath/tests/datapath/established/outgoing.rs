@@ -5,6 +5,7 @@ use std::net::UdpSocket;
 
 use sluice_datapath::{Datapath, LocalInterface};
 use sluice_policy::{Action, Filter, Hook, Match};
+use sluice_problem::Reason;
 
 use super::peer::{ACK, ENDS, Link, SYN, end, error, host, tcp, udp};
 use super::{Connection, TIMEOUT, counted};
@@ -156,7 +157,7 @@ fn beside_a_program_that_may_translate_ports_any_local_port_can_answer() {
         let _translator = attach_last_at_egress(&eth[0]);
         let mut datapath = world.open();
         let applied = datapath.apply(&compile(&[outgoing()]), &eth).unwrap();
-        assert_eq!(applied.policies[0].notes[0].reason, "CoarseFlowMatching");
+        assert_eq!(applied.policies[0].notes[0].reason, Reason::CoarseFlowMatching);
         let (local, remote) = ENDS[0];
         arrive(&Link::of(&peer), &udp(end(remote, 20_000), end(local, 30_053)));
         assert!(leaves(&udp(end(local, 53), end(remote, 20_000))));

@@ -28,7 +28,7 @@ fn echo(from: SocketAddr, to: SocketAddr, is_request: bool) -> Vec<u8> {
 }
 
 fn warnings(applied: &Applied) -> Vec<&str> {
-    applied.policies[0].notes.iter().map(|note| &*note.reason).collect()
+    applied.policies[0].notes.iter().map(|note| note.reason.name()).collect()
 }
 
 #[test]

@@ -9,6 +9,7 @@ use sluice_datapath::{Applied, Datapath, Drift, LocalInterface};
 use sluice_plan::NodePlan;
 use sluice_policy::pattern::Connection;
 use sluice_policy::{Filter, Hook, Rule, Sparing};
+use sluice_problem::Reason;
 
 use super::{NODE, incoming, send_to, with_and_without_tcx};
 use crate::chain::{attach_last_at_egress, attach_rewriter};
@@ -45,8 +46,8 @@ fn dropped_ports(datapath: &mut Datapath) -> Vec<u16> {
 /// Returns the names of the policies that do not run for lack of evidence.
 fn withheld(applied: &Applied) -> Vec<&str> {
     let policies = applied.policies.iter();
-    let withheld =
-        policies.filter(|outcome| outcome.problems.iter().any(|problem| problem.reason == "NoFlowEvidence"));
+    let withheld = policies
+        .filter(|outcome| outcome.problems.iter().any(|problem| problem.reason == Reason::NoFlowEvidence));
     withheld.map(|outcome| &*outcome.policy.name).collect()
 }
 
@@ -61,7 +62,7 @@ fn repair(datapath: &mut Datapath, interfaces: &[LocalInterface]) -> Applied {
 fn warnings(applied: &Applied) -> Vec<(&str, &str)> {
     let policies = applied.policies.iter();
     policies
-        .flat_map(|outcome| outcome.notes.iter().map(|note| (&*outcome.policy.name, &*note.reason)))
+        .flat_map(|outcome| outcome.notes.iter().map(|note| (&*outcome.policy.name, note.reason.name())))
         .collect()
 }
 
@@ -170,7 +171,7 @@ fn mitigations_that_need_flows_pause_while_a_program_translates_the_remote_end()
         assert_eq!(withheld(&applied), ["defence", "junk"]);
         assert!(warnings(&applied).contains(&("firewall", "NoFlowEvidence")));
         let protection = applied.policies.iter().find(|outcome| outcome.policy.is_protection()).unwrap();
-        assert!(protection.notes[0].detail.starts_with("interface eth0: cannot verify"));
+        assert!(protection.notes[0].message.starts_with("interface eth0: cannot verify"));
         assert_eq!(dropped_ports(&mut datapath), [3, 4, 5]);
         datapath.defences().set_sampling_rate(sluice_abi::SamplingRate::uniform(1)).unwrap();
         assert!(passes("eth0", &incoming(1)));

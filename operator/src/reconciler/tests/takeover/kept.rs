@@ -4,6 +4,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use sluice_address_set::{AddressSet, Manifest};
+use sluice_index::Monotonic;
 use sluice_plan::NodePlan;
 use sluice_policy::{BLOCK_LIST, original_set_name};
 use sluice_proto::v1::{Belongings, Capabilities};
@@ -140,7 +141,9 @@ impl Leader {
 
     fn ready_reason(&self, node: &str) -> String {
         let node = &self.reconciler.agents.registry().nodes()[node];
-        sluice_status::node_status(node, &[], jiff::Timestamp::UNIX_EPOCH, 0).conditions[0].reason.clone()
+        sluice_status::node_status(node, &[], jiff::Timestamp::UNIX_EPOCH, Monotonic(0)).conditions[0]
+            .reason
+            .clone()
     }
 }
 

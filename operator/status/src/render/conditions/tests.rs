@@ -3,7 +3,6 @@ use sluice_policy::Share;
 use super::*;
 use crate::input::{BalancerInfo, Detail, FilterInfo, RolloutInfo};
 use crate::progress::NodeNote;
-use crate::render::readiness::PACKETS_MERGED;
 
 #[test]
 fn a_rollback_and_a_wave_that_nodes_reject_have_their_own_reasons() {
@@ -34,7 +33,7 @@ fn a_rollback_and_a_wave_that_nodes_reject_have_their_own_reasons() {
             ..StatusInput::default()
         };
         assert_eq!(
-            readiness(&input, &NodeCounts { desired, rejected, ..NodeCounts::default() }).reason,
+            readiness(&input, &NodeCounts { desired, rejected, ..NodeCounts::default() }).reason.name(),
             expected
         );
     }
@@ -73,7 +72,7 @@ fn a_service_stays_ready_while_some_nodes_serve_it() {
 fn a_balancer_with_merged_packets_is_ready_and_says_so() {
     let input = StatusInput { detail: Detail::Balancer(BalancerInfo::default()), ..StatusInput::default() };
     let note = NodeNote { node: "edge-1".to_owned(), detail: "uploads stall".to_owned(), others: 0 };
-    let notes = [(PACKETS_MERGED.to_owned(), note)].into();
+    let notes = [(Reason::PacketsMerged, note)].into();
     let state = NodeCounts { desired: 1, programmed: 1, notes, ..NodeCounts::default() };
     let Readiness { is_ready, message, .. } = readiness(&input, &state);
     assert!(is_ready && message.ends_with("; PacketsMerged: edge-1: uploads stall"), "{message}");
@@ -85,7 +84,7 @@ fn a_service_without_ready_endpoints_is_named() {
     let input = StatusInput { detail: Detail::Balancer(info), ..StatusInput::default() };
     let Readiness { is_ready, reason: why, message } =
         readiness(&input, &NodeCounts { desired: 1, programmed: 1, ..NodeCounts::default() });
-    assert_eq!((is_ready, why), (false, reason::NO_HEALTHY_BACKENDS));
+    assert_eq!((is_ready, why), (false, Reason::NoHealthyBackends));
     assert!(message.starts_with("Service shop has no ready endpoints: "), "{message}");
 }
 
@@ -134,7 +133,7 @@ fn rules_shadowed_by_the_failsafe_are_named() {
 #[test]
 fn rejection_names_the_generation_that_stays_active() {
     let said = |active_generation| {
-        let rejection = Some((reason::ADDRESS_IN_USE.to_owned(), "203.0.113.7: belongs to…".to_owned()));
+        let rejection = Some(Problem::new(Reason::AddressInUse, "203.0.113.7: belongs to…"));
         let input = StatusInput { generation: 4, rejection, active_generation, ..StatusInput::default() };
         let made = Conditions::new(&[], 4, jiff::Timestamp::UNIX_EPOCH);
         let conditions = made.of_policy(&input, &NodeCounts::default());
@@ -150,17 +149,17 @@ fn rejection_names_the_generation_that_stays_active() {
 
 #[test]
 fn rejection_without_an_earlier_version_reports_none_active() {
-    let said = |why: &str, hash| {
-        let rejection = Some((why.to_owned(), String::new()));
+    let said = |why: Reason, hash| {
+        let rejection = Some(Problem::new(why, String::new()));
         let input = StatusInput { generation: 1, hash, rejection, ..StatusInput::default() };
         let made = Conditions::new(&[], 1, jiff::Timestamp::UNIX_EPOCH);
         made.of_policy(&input, &NodeCounts::default())[1].message.clone()
     };
     let compiled = Some(sluice_plan::Hash::default());
-    assert_eq!(said(reason::UNKNOWN_SET, compiled), "no generation is active");
-    assert_eq!(said(reason::INVALID, None), "no generation is active");
+    assert_eq!(said(Reason::UnknownSet, compiled), "no generation is active");
+    assert_eq!(said(Reason::Invalid, None), "no generation is active");
     assert!(
-        said(reason::INVALID, compiled).ends_with("nodes keep their current configuration"),
+        said(Reason::Invalid, compiled).ends_with("nodes keep their current configuration"),
         "too much for some"
     );
 }
@@ -176,7 +175,7 @@ fn a_generation_waits_a_minute_for_its_set_before_it_is_stalled() {
         (62, 2, "Reconciling"),
     ] {
         let input = StatusInput {
-            rejection: Some((reason::UNKNOWN_SET.to_owned(), String::new())),
+            rejection: Some(Problem::new(Reason::UnknownSet, String::new())),
             ..StatusInput::default()
         };
         let now = jiff::Timestamp::from_second(second).expect("a time");

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use sluice_index::rollout::{Phase, RolloutSummary};
 use sluice_policy::Share;
+use sluice_problem::Problem;
 
 use super::*;
 use crate::input::{BalancerInfo, Detail, FilterInfo, PoolInfo, ProtectionInfo, RolloutInfo};
@@ -45,9 +46,11 @@ fn rolling(is_blocked: bool) -> Detail {
 
 #[test]
 fn a_fault_of_any_kind_is_stalled_after_a_minute() {
-    let failing = vec![("a".to_owned(), reason::SESSION_DOWN.to_owned(), String::new())];
+    let failing =
+        vec![crate::NodeProblem { node: "a".to_owned(), problem: Problem::new(Reason::SessionDown, "") }];
     let balancer = BalancerInfo { empty_service: Some("web".to_owned()), ..BalancerInfo::default() };
-    let pool = PoolInfo { problem: Some((reason::NO_NODES, String::new())), ..PoolInfo::default() };
+    let pool =
+        PoolInfo { problem: Some(Problem::new(Reason::NoNodes, String::new())), ..PoolInfo::default() };
     for (detail, counts) in [
         (Detail::default(), NodeCounts::default()),
         (Detail::default(), of_two(1, 1)),

@@ -1,12 +1,14 @@
 //! Finds or starts the record for a node's report.
 
+use std::collections::BTreeSet;
+
 use sluice_policy::{Match, Protection, ProtectionMode};
 
 use super::{REPORT_GAP_MS, describes};
 use crate::detect::{CapturedPacket, Finding, MAX_EVIDENCE, Sources};
 use crate::mine::{Packet, Pattern};
 use crate::mitigation::ledger::Ledger;
-use crate::mitigation::record::Mitigation;
+use crate::mitigation::record::{Mitigation, MitigationKind, NodeDefence, NodeLimit};
 use crate::standby::{Report, Traffic};
 
 /// A protection can have this many active records for defences, and as many for limits.
@@ -109,7 +111,7 @@ impl<'a> ReportedRule<'a> {
         // Each node lists the sources that it sees.
         let match_of = |pattern: &Pattern| Match { sources: None, ..pattern.to_match() };
         record.is_standby()
-            && record.limit.is_some() == self.report.rule.is_capacity()
+            && record.is_limit() == self.report.rule.is_capacity()
             && (record.is_doubtful == self.report.is_doubtful() || record.is_approved)
             && record.target == self.report.rule.target.trunc()
             && record.patterns.iter().map(match_of).eq([match_of(&self.pattern)])
@@ -145,10 +147,18 @@ impl<'a> ReportedRule<'a> {
             evidence: self.evidence.to_vec(),
             ..Finding::default()
         };
+        let armed_by = vec![node.to_owned()];
+        let kind = match report.limit {
+            Some(rate) => MitigationKind::Limit(NodeLimit {
+                armed_by,
+                rate,
+                proposed_per_second: None,
+                is_automatic: report.is_automatic && self.protection.limits_automatically(),
+            }),
+            None => MitigationKind::Defence(NodeDefence { armed_by, banned: BTreeSet::new() }),
+        };
         Mitigation {
-            armed_by: vec![node.to_owned()],
-            limit: report.limit,
-            is_automatic: report.is_automatic && self.protection.limits_automatically(),
+            kind,
             breakdown: report.breakdown.bounded(),
             is_approved,
             ..Mitigation::new(self.protection, finding, self.started)

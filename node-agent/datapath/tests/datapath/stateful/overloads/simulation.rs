@@ -414,7 +414,7 @@ impl Simulation<'_> {
 
 /// Returns `None` for a defence, because the scenarios stay below the threshold.
 fn rule_of_limit(armed: &Armed, now_ms: i64) -> Option<StandbyRule> {
-    let limit = armed.limit.as_ref()?;
+    let limit = armed.kind.limit()?;
     let class = armed.rule.traffic.description().class;
     let service = SocketAddr::from((SERVER, PORT));
     let rates = limit.allowances.iter();
