@@ -110,7 +110,9 @@ async fn set_paused(connection: &Connection, paused: bool, output: Output) -> an
         _ if paused => Ok(print_line(
             "Automatic dropping is paused. On a node that `kubectl sluice nodes` shows as disconnected, run `sluice-agent pause`.",
         )?),
-        _ => Ok(print_line("Automatic dropping is resumed.")?),
+        _ => Ok(print_line(
+            "Automatic dropping is resumed, except on nodes that `sluice-agent pause` has paused.",
+        )?),
     }
 }
 

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use serde_json::{Value, json};
 use sluice_plan::Epoch;
+use sluice_problem::Reason;
 use sluice_proto::v1::{InterfaceState, WhyRequest, WhyResponse};
 
 use crate::args::{Connection, Output, PolicyName, Why};
@@ -55,6 +56,8 @@ fn verdict(why: &WhyResponse) -> (Tone, &'static str) {
     let enforces_earlier_generation = why.enforced > 0 && why.enforced < why.generation;
     if why.programmed {
         (Tone::Good, "is enforced")
+    } else if Reason::named(&why.reason) == Reason::Unreachable {
+        (Tone::Doubtful, "is not confirmed")
     } else if enforces_earlier_generation {
         (Tone::Doubtful, "is enforced in an earlier version")
     } else {

@@ -16,6 +16,7 @@ use sluice_checkpoint::Risk;
 use sluice_crds::Kind;
 use sluice_index::{Monotonic, ObjectKey};
 use sluice_problem::Reason;
+use sluice_proto::v1::Nic;
 use sluice_status::{NO_AGENT_MESSAGE, count_node, node_status};
 
 use crate::fleet_status::{FleetStatus, ahead_problem};
@@ -174,6 +175,14 @@ fn add_node(health: &mut Health, status: &FleetStatus, name: &str, now: Monotoni
         if !health.record(&subject, &ready) {
             health.add(&subject, State::Failed, Reason::named(&ready.reason), &ready.message);
         }
+    }
+    let is_down = |nic: &&Nic| !nic.up && nic.details.is_some() && !nic.xdp_mode.is_empty();
+    if node.connected
+        && let Some(nic) = node.facts.nics.iter().find(is_down)
+    {
+        let message =
+            format!("interface {} is down or has no carrier, so no traffic arrives there", nic.name);
+        health.add(&subject, State::Warning, Reason::NoCarrier, &message);
     }
     if node.connected && !node.facts.disk_fault.is_empty() {
         let message = format!(

@@ -16,7 +16,7 @@ pub enum Severity {
     Waiting,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Cause {
     pub severity: Severity,
     /// The objects, nodes or files that have the fault. They are all of one kind.
@@ -52,9 +52,71 @@ pub fn of(response: &ListPoliciesResponse) -> Vec<Cause> {
     for (subject, policy) in policies {
         causes.attribute(subject, policy, response.holds_deletion);
     }
-    let mut causes = causes.list;
+    let mut causes = without_consequences(without_repetitions(with_failed_checks(causes.list)));
     causes.sort_by_key(|cause| (cause.severity, is_advice(cause)));
     causes
+}
+
+/// Moves the warning about a load balancer's failed checks into its error, which it explains.
+fn with_failed_checks(mut causes: Vec<Cause>) -> Vec<Cause> {
+    let is_failed_check =
+        |cause: &mut Cause| cause.severity == Severity::Warning && cause.reason == Reason::ChecksFailing;
+    for warning in Vec::from_iter(causes.extract_if(.., is_failed_check)) {
+        let is_explained = |cause: &&mut Cause| {
+            cause.reason == Reason::NoHealthyBackends && cause.subjects == warning.subjects
+        };
+        match causes.iter_mut().find(is_explained) {
+            Some(error) => error.message = warning.message,
+            None => causes.push(warning),
+        }
+    }
+    causes
+}
+
+/// Removes the warnings that an error already states, and the errors of a mitigation that its protection has too.
+fn without_repetitions(causes: Vec<Cause>) -> Vec<Cause> {
+    let is_of = |cause: &Cause, kind: Kind| cause.subjects.iter().all(|subject| subject.kind == kind.name());
+    let repeats = |cause: &Cause, error: &Cause| {
+        let has_its_subjects = cause.subjects.iter().all(|subject| error.subjects.contains(subject));
+        let is_pause_of_node = cause.reason == Reason::Paused && is_of(error, Kind::XdpNode);
+        let is_repeated_warning =
+            cause.severity == Severity::Warning && (has_its_subjects || is_pause_of_node);
+        is_repeated_warning || (is_of(cause, Kind::XdpMitigation) && is_of(error, Kind::XdpProtection))
+    };
+    let errors = Vec::from_iter(causes.iter().filter(|cause| cause.severity == Severity::Error));
+    let is_new =
+        |cause: &&Cause| !errors.iter().any(|error| error.reason == cause.reason && repeats(cause, error));
+    causes.iter().filter(is_new).cloned().collect()
+}
+
+/// Lists a set whose file is unreadable, and a filter that waits for such a set, as affected by the first cause.
+fn without_consequences(mut causes: Vec<Cause>) -> Vec<Cause> {
+    // Files come before sets, and sets before filters.
+    for reason in [Reason::UnreadList, Reason::LastGood, Reason::UnknownSet] {
+        let consequences = Vec::from_iter(causes.extract_if(.., |cause| cause.reason == reason));
+        for consequence in consequences {
+            match causes.iter_mut().find(|cause| leads_to(cause, &consequence)) {
+                Some(cause) => {
+                    cause.affected.extend(consequence.subjects.into_iter().chain(consequence.affected))
+                }
+                None => causes.push(consequence),
+            }
+        }
+    }
+    causes
+}
+
+/// Whether `consequence` quotes the error of a file, or names a set that `cause` has made unusable.
+fn leads_to(cause: &Cause, consequence: &Cause) -> bool {
+    if cause.severity != Severity::Error {
+        return false;
+    }
+    if consequence.reason != Reason::UnknownSet {
+        return cause.subjects.iter().all(Subject::is_source) && consequence.message.contains(&cause.message);
+    }
+    let mut sets =
+        cause.subjects.iter().chain(&cause.affected).filter(|set| set.kind == Kind::XdpAddressSet.name());
+    sets.any(|set| consequence.message.split([' ', ',', '"']).any(|word| word == set.name))
 }
 
 #[derive(Default)]
@@ -196,6 +258,32 @@ mod tests {
             ["f", "g"].map(|name| problem("XdpFilter", name, ProblemState::Rejected, "InterfaceMissing")),
         );
         assert_eq!(summary(policies.into(), health), ["a Unreachable [f,g]", "b InterfaceMissing [f,g]"]);
+    }
+
+    #[test]
+    fn a_cause_is_not_repeated_as_a_warning_or_for_a_mitigation() {
+        let health = vec![
+            problem("XdpLoadBalancer", "web", ProblemState::Failed, "ChecksFailing"),
+            problem("XdpLoadBalancer", "web", ProblemState::Warning, "ChecksFailing"),
+            problem("XdpMitigation", "edge-flood", ProblemState::Failed, "NoNodes"),
+            problem("XdpProtection", "edge", ProblemState::Failed, "NoNodes"),
+        ];
+        assert_eq!(summary(Vec::new(), health), ["web ChecksFailing []", "edge NoNodes []"]);
+    }
+
+    #[test]
+    fn a_missing_list_is_one_cause_and_a_missing_set_another() {
+        let invalid = |kind, name, why, message: &str| HealthProblem {
+            message: message.to_owned(),
+            ..problem(kind, name, ProblemState::Invalid, why)
+        };
+        let health = vec![
+            invalid("Source", "bots.txt", "Invalid", "there is no such file"),
+            invalid("XdpAddressSet", "bots", "UnreadList", "bots.txt: there is no such file"),
+            invalid("XdpFilter", "f", "UnknownSet", r#"the XdpAddressSet "bots" has no contents yet"#),
+            invalid("XdpFilter", "g", "UnknownSet", r#"there is no XdpAddressSet "other""#),
+        ];
+        assert_eq!(summary(Vec::new(), health), ["bots.txt Invalid [bots,f]", "g UnknownSet []"]);
     }
 
     #[test]

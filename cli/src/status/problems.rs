@@ -39,10 +39,15 @@ pub fn print(response: &ListPoliciesResponse, installation: &Installation, wide:
         print_labelled("attack", Tone::Bad, &printable(summary))?;
     }
     print_omitted(response.attacks.len().saturating_sub(max_shown), "attacks")?;
+    for summary in response.overloads.iter().take(max_shown) {
+        print_labelled("overload", Tone::Doubtful, &printable(summary))?;
+    }
+    print_omitted(response.overloads.len().saturating_sub(max_shown), "overloads")?;
     print_causes(&of_severity(Severity::Warning), max_shown, installation)?;
     print_causes(&of_severity(Severity::Waiting), max_shown, installation)?;
 
-    let is_healthy = causes.is_empty() && response.recovery.is_empty() && response.attacks.is_empty();
+    let is_healthy = causes.is_empty()
+        && [&response.recovery, &response.attacks, &response.overloads].iter().all(|lines| lines.is_empty());
     if is_healthy { Ok(()) } else { print_line("") }
 }
 
@@ -94,6 +99,8 @@ fn next_command(cause: &Cause, installation: &Installation) -> Option<String> {
             Some(format!("on {name}, run: systemctl status 'sluice-*'"))
         }
         (Reason::EpochAhead | Reason::ObjectsKept | Reason::PlanLost | Reason::AgentOutdated, _) => None,
+        (Reason::Paused, _) if is_node => Some(format!("on {name}, run: sluice-agent resume")),
+        (Reason::NoCarrier, _) => Some(format!("{sluice} nodes {name}")),
         (Reason::Halted | Reason::RolledBack, _) => Some(format!("{sluice} rollout status {name}")),
         (Reason::Invalid, _) if !subject.is_source() && !subject.is_service() => {
             Some(format!("{sluice} lint -f FILE"))

@@ -272,7 +272,7 @@ pub fn structured(response: &ListPoliciesResponse, installation: &Installation) 
     json!({
         "epoch": epoch, "policies": policies, "problems": response.problems,
         "health": health, "recovery": response.recovery, "hosts": hosts::structured(&response.hosts),
-        "causes": problems::structured(response, installation), "attacks": response.attacks,
+        "causes": problems::structured(response, installation), "attacks": response.attacks, "overloads": response.overloads,
     })
 }
 

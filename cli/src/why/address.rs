@@ -168,13 +168,16 @@ impl Decision {
             }
             let is_on_no_node = rule.programmed == 0;
             if is_on_no_node {
-                if decision.verdict == Verdict::NotBlocked {
+                let is_allow_list = is_exempted && !rule.by_address;
+                if decision.verdict == Verdict::NotBlocked && !is_allow_list {
                     decision = Decision { verdict: Verdict::Unconfirmed, rule: Some(position) };
                 }
             } else if blocks_all && !is_exempted && !rule.egress {
                 return Decision { verdict: Verdict::Blocked, rule: Some(position) };
-            } else if decision.verdict != Verdict::PartlyBlocked {
-                decision = Decision { verdict: Verdict::PartlyBlocked, rule: Some(position) };
+            } else if decision.verdict != Verdict::PartlyBlocked || decision.rule.is_none() {
+                // The end of an allow-list decides only what the rules before it leave.
+                decision =
+                    Decision { verdict: Verdict::PartlyBlocked, rule: rule.by_address.then_some(position) };
             }
         }
         let passes_it = |rule: &AddressRule| rule.by_address && rule.action == "Pass" && !rule.audited;
@@ -189,7 +192,7 @@ fn is_shared_limit(rule: &AddressRule) -> bool {
 }
 
 fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Vec<String> {
-    let deciding = Decision::of(report).rule;
+    let Decision { verdict, rule: deciding } = Decision::of(report);
     let mut lines =
         deciding.map_or_default(|position| rule_lines(&report.rules[position], &report.listings, now));
     if let Some(address_origin) = &report.origin {
@@ -197,9 +200,15 @@ fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Ve
     }
 
     let mut general_rules = 0;
-    for (_, rule) in report.rules.iter().enumerate().filter(|(position, _)| Some(*position) != deciding) {
+    for (position, rule) in
+        report.rules.iter().enumerate().filter(|(position, _)| Some(*position) != deciding)
+    {
         let is_general =
             !rule.by_address && !rule.conditions.is_empty() && rule.kind != Kind::XdpMitigation.name();
+        let is_never_reached = verdict == Verdict::Blocked && Some(position) > deciding && !rule.egress;
+        if is_never_reached && !rule.by_address && max_general_rules != usize::MAX {
+            continue;
+        }
         if is_general {
             general_rules += 1;
             if general_rules > max_general_rules {
@@ -222,7 +231,7 @@ fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Ve
     if let Some(gap) = super::uncovered::describe(report) {
         lines.push(format!("  {gap}"));
     }
-    if !report.open_ports.is_empty() && Verdict::of(report) != Verdict::NotBlocked {
+    if !report.open_ports.is_empty() && verdict != Verdict::NotBlocked {
         lines.push(format!(
             "  the failsafe still passes {} to the nodes' own addresses",
             report.open_ports.join(", ")
@@ -397,6 +406,17 @@ mod tests {
             assert_eq!(lines.len(), 2);
             assert!(lines[0].contains("rule deciding") && lines[1].contains("rule flood"), "{lines:?}");
         }
+    }
+
+    #[test]
+    fn an_allow_list_keeps_its_order_and_a_block_hides_it() {
+        let named = |name: &str, rule| AddressRule { rule: name.into(), ..rule };
+        let allow_list =
+            vec![named("web", rule("Pass", false, &["ports"])), named("_default", rule("Drop", false, &[]))];
+        let lines =
+            |rules| lines(&AddressReport { rules, ..AddressReport::default() }, 5, Timestamp::UNIX_EPOCH);
+        assert!(lines(allow_list.clone())[0].contains("rule web"));
+        assert_eq!(lines([vec![rule("Drop", true, &[])], allow_list].concat()).len(), 1);
     }
 
     #[test]

@@ -32,7 +32,9 @@ pub fn describe(report: &AddressReport) -> Option<String> {
     if names.is_empty() {
         return None;
     }
-    Some(format!("the block does not cover the outward interfaces {}", names.join(", ")))
+    let is_named = report.rules.iter().any(|rule| rule.by_address && !rule.uncovered_interfaces.is_empty());
+    let subject = if is_named { "the block" } else { "the allow-list" };
+    Some(format!("{subject} does not cover the outward interfaces {}", names.join(", ")))
 }
 
 #[cfg(test)]

@@ -157,6 +157,8 @@ pub enum Reason {
 
     // A node's kernel and interfaces
     InterfaceMissing,
+    /// An interface with Sluice's program is down or has no carrier.
+    NoCarrier,
     NoEthernet,
     ForeignProgram,
     AttachRefused,

@@ -101,13 +101,15 @@ fn status_begins_with_the_cause_of_each_common_fault() {
         (balancer("198.51.100.1", "{enabled: false}"), &["198.51.100.1", "AddressNotGranted"]),
         (
             balancer("203.0.113.1", "{tcp: {port: 81}, interval: 1s, timeout: 500ms}"),
-            &["10.80.1.1", "shop/web"],
+            &["Connection refused", "NoHealthyBackends: 1 of 1 backends", "10.80.1.1", "shop/web"],
         ),
     ];
     for (text, cause) in faults {
         check_file(&fleet, &text, cause);
     }
 
+    // The deletion guard would count the last fault's object too, if it had left within two seconds.
+    std::thread::sleep(std::time::Duration::from_millis(2_500));
     std::fs::remove_file(fleet.policies().join("healthy.yaml")).unwrap();
     assert_cause(&fleet, &["confirm-deletion", "4 objects"]);
     fleet.write_policy("healthy.yaml", &healthy).unwrap();

@@ -2,6 +2,7 @@
 
 use sluice_crds::Kind;
 use sluice_index::ObjectKey;
+use sluice_problem::Reason;
 use sluice_proto::v1::{HealthProblem, NodeStatus};
 
 use super::visibility::Visibility;
@@ -20,7 +21,9 @@ pub fn of_fleet(status: &FleetStatus, visibility: &Visibility) -> Vec<HealthProb
 pub fn add_to_node(node: &mut NodeStatus, status: &FleetStatus, visibility: Option<&Visibility>) {
     let is_shown = |problem: &FleetProblem| {
         let is_node = matches!(&problem.subject, Subject::Object(key) if key.kind == Kind::XdpNode);
+        // The CLI describes a node's links from its facts.
         problem.state != State::Secondary
+            && problem.reason != Reason::NoCarrier
             && (is_node || visibility.is_some_and(|allowed| is_visible(&problem.subject, allowed)))
     };
     let now = monotonic_now();

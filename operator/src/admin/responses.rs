@@ -50,6 +50,7 @@ pub fn policies(fleet_status: &FleetStatus, visibility: &Visibility, name: &str)
     if name.is_empty() {
         response.health = problems::of_fleet(fleet_status, visibility);
         response.attacks = attacks(fleet_status, visibility);
+        response.overloads = overloads(fleet_status, visibility);
     }
     response
 }
@@ -62,6 +63,11 @@ fn attacks(fleet_status: &FleetStatus, visibility: &Visibility) -> Vec<String> {
     current.sort_by_key(|attack| (Reverse(attack.outcome()), &attack.id));
     current.dedup_by_key(|attack| &attack.id);
     current.into_iter().map(Attack::summary).collect()
+}
+
+fn overloads(fleet_status: &FleetStatus, visibility: &Visibility) -> Vec<String> {
+    let visible = fleet_status.objects.iter().filter(|(key, _)| visibility.allows(key));
+    visible.filter_map(|(_, (input, _))| input.mitigation()?.overload_summary()).collect()
 }
 
 /// Finds the object that the request names. Exactly one must match.

@@ -102,10 +102,18 @@ fn of_filter(status: &FleetStatus, node: &NodeState, filter: &Filter) -> RuleGro
     let problem = match verdict {
         None => Some("the node has not loaded these rules".to_owned()),
         Some(verdict) if verdict.stage() == VerdictStage::Rejected => Some(verdict.detail.clone()),
-        Some(verdict) if verdict.generation != filter.object.generation => {
-            Some(format!("the node still runs generation {}", verdict.generation))
-        }
-        Some(_) => None,
+        Some(verdict) if verdict.generation != filter.object.generation => Some(format!(
+            "these are the rules of generation {}, but the node runs generation {}",
+            filter.object.generation, verdict.generation
+        )),
+        Some(_) => newest_generation(status, filter)
+            .filter(|newest| *newest != filter.object.generation)
+            .map(|newest| {
+                format!(
+                    "the node runs these rules of generation {}, and not generation {newest}",
+                    filter.object.generation
+                )
+            }),
     };
     RuleGroup {
         kind: filter.object.kind.clone(),
@@ -117,15 +125,18 @@ fn of_filter(status: &FleetStatus, node: &NodeState, filter: &Filter) -> RuleGro
     }
 }
 
+fn newest_generation(status: &FleetStatus, filter: &Filter) -> Option<i64> {
+    let (input, _) = status.objects.get(&ObjectKey::new(Kind::XdpFilter, "", &filter.object.name))?;
+    (input.uid == filter.object.uid).then_some(input.generation)
+}
+
 /// Returns the source's rules by name, unless the source has another version than the node.
 fn written_rules<'a>(
     status: &'a FleetStatus,
     filter: &Filter,
 ) -> BTreeMap<&'a str, &'a sluice_crds::FilterRule> {
     let key = ObjectKey::new(Kind::XdpFilter, "", &filter.object.name);
-    let is_newest = status.objects.get(&key).is_some_and(|(input, _)| {
-        input.uid == filter.object.uid && input.generation == filter.object.generation
-    });
+    let is_newest = newest_generation(status, filter) == Some(filter.object.generation);
     let spec = status.addresses.desired.objects.get(&key).and_then(|object| Object::filter_spec(object));
     let rules = spec.filter(|_| is_newest).into_iter().flat_map(|spec| &spec.rules);
     rules.map(|rule| (rule.name.as_str(), rule)).collect()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_crds::Kind;
-use sluice_index::{Desired, Index, Object, ObjectKey, Policy, Snapshot};
+use sluice_index::{Desired, Index, Object, ObjectKey, Policy, RejectedEdit, Running, Snapshot};
 use sluice_lint::machine::{Regions, run_order};
 use sluice_plan::{FailsafeEntry, Fleet};
 use sluice_policy::{Filter, ListRef, Origin, Protection, SetDefinition, SetEntry};
@@ -21,7 +21,7 @@ pub struct AddressFacts {
     pub fleet: Fleet,
     /// In the order of evaluation.
     pub filters: Vec<Arc<Filter>>,
-    /// The XdpFilters that are assigned to each node.
+    /// The XdpFilters of each node. A node that has rejected an edit has the version that it keeps.
     pub node_filters: BTreeMap<String, Arc<[Arc<Filter>]>>,
     /// The failsafe's ports on each node whose SSH server has other ports than 22.
     pub node_failsafe_ports: BTreeMap<String, Vec<FailsafeEntry>>,
@@ -138,6 +138,16 @@ fn node_filters(snapshot: &Snapshot) -> BTreeMap<String, Arc<[Arc<Filter>]>> {
         let filters: Arc<[_]> =
             user_filters.map(|filter| snapshot.feed_exceptions.apply_to_shared(filter)).collect();
         by_node.extend(class.nodes.iter().map(|node| (node.clone(), filters.clone())));
+    }
+    for (node, edits) in &snapshot.rejected_edits {
+        let Some(filters) = by_node.get_mut(node) else { continue };
+        let running = |filter: &Arc<Filter>| match edits.iter().find(|edit| edit.rejected == filter.object) {
+            Some(RejectedEdit { running: Running::Filter(kept), .. }) => {
+                snapshot.feed_exceptions.apply_to_shared(kept)
+            }
+            _ => filter.clone(),
+        };
+        *filters = filters.iter().map(running).collect();
     }
     by_node
 }

@@ -39,7 +39,7 @@ fn usage(pool: &AddressPool, is_of_family: fn(&IpAddr) -> bool, snapshot: &Snaps
     })
 }
 
-/// Returns the problem of the pool's first problem.
+/// Returns the pool's first problem.
 fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<Problem> {
     if let Some((index, name)) = snapshot.pool_overlaps.get(&pool.object.uid) {
         let message = format!(

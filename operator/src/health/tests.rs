@@ -171,3 +171,18 @@ fn an_administrators_name_that_stops_resolving_has_a_warning() {
         assert_eq!(summary(&of_fleet(&status, Monotonic(0)).problems), expected);
     }
 }
+
+#[test]
+fn a_filtered_interface_without_a_link_is_a_warning() {
+    for (up, xdp_mode, expected) in
+        [(true, "native", ""), (false, "", ""), (false, "native", "warning NoCarrier")]
+    {
+        let nic =
+            Nic { up, xdp_mode: xdp_mode.to_owned(), details: Some(Default::default()), ..Nic::default() };
+        let facts = sluice_proto::v1::NodeFacts { nics: vec![nic], ..Default::default() };
+        let mut status = FleetStatus::default();
+        let node = sluice_status::NodeState { connected: true, facts, ..Default::default() };
+        status.nodes.insert("a".to_owned(), Arc::new(node));
+        assert_eq!(summary(&of_fleet(&status, Monotonic(0)).problems), expected);
+    }
+}

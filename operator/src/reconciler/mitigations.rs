@@ -20,7 +20,7 @@ use sluice_status::NodeCounts;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::clock::now;
+use crate::clock::{Timestamps, now};
 use crate::fleet_status::{FleetStatus, ProtectionState};
 use crate::protection::counters::ProtectionCounters;
 use crate::protection::monitor::{self, MonitorEvent};
@@ -166,6 +166,7 @@ impl Mitigations {
                 self.ledger.set_node_pauses(uid, node_warnings::pauses(uid, status));
             }
         }
+        self.ledger.set_silent_nodes(silent_nodes(status));
         self.baseline_samples = report.baseline_samples;
         self.usual_rates.update(report.usual, now());
 
@@ -360,6 +361,13 @@ impl Mitigations {
         };
         index.confine_mitigations(self.ledger.records().iter().filter_map(confined).collect());
     }
+}
+
+/// Returns the time of the last report of each disconnected node, in Unix milliseconds.
+fn silent_nodes(status: &FleetStatus) -> BTreeMap<String, i64> {
+    let now = Timestamps::now();
+    let silent = status.nodes.iter().filter(|(_, node)| node.greeted && !node.connected);
+    silent.map(|(name, node)| (name.clone(), now.to_wall(node.last_report))).collect()
 }
 
 /// Returns the rate of a flood, and the number of its packets that the nodes have dropped.

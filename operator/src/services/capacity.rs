@@ -109,7 +109,7 @@ pub fn protected(
         return Some(Err(Problem::new(Reason::NoProtection, message)));
     }
     if addresses.is_empty() {
-        return Some(Err(Problem::new(Reason::Pending, "waiting for an address".to_owned())));
+        return Some(Err(Problem::new(Reason::Pending, "waiting for an address")));
     }
     let unit = if has_range(ports) { "port or range of consecutive ports" } else { "port" };
     Some(Ok(format!("protected nodes limit each {unit} to {}", describe(capacity))))

@@ -29,8 +29,7 @@ impl ProxyDelay {
             self.0.insert(uid.clone(), now + DELAY);
         }
         if ready.is_ok() && !is_ready(service) && self.0.get(&uid).is_some_and(|end| now < *end) {
-            *ready =
-                Err(Problem::new(Reason::Pending, "waiting for kube-proxy to load the address".to_owned()));
+            *ready = Err(Problem::new(Reason::Pending, "waiting for kube-proxy to load the address"));
         }
     }
 

@@ -170,6 +170,13 @@ fn served(
     if !is_known && ready.is_err() && why != Reason::Pending {
         events.push(event(EventType::Warning, why.name(), message.to_owned()));
     }
+    if let Some(old) = condition(service, READY)
+        && old.status == "False"
+        && Reason::named(&old.reason) != Reason::Pending
+        && matches!(why, Reason::Programmed | Reason::Pending)
+    {
+        events.push(event(EventType::Normal, "Resolved", format!("{} no longer applies", old.reason)));
+    }
     Some(StatusUpdate { patch, events })
 }
 

@@ -213,7 +213,7 @@ fn the_service_shows_its_balancers_current_readiness() {
         world.balancers[0].status = serde_json::from_value(json!({"conditions": [ready]})).unwrap();
         world.expect("shop", &format!("[203.0.113.1] {expected}"));
     }
-    assert_eq!(world.events, ["AddressAssigned", "NoHealthyBackends"]);
+    assert_eq!(world.events, ["AddressAssigned", "NoHealthyBackends", "Resolved"]);
 }
 
 #[test]

@@ -67,6 +67,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
 
 pub fn attack_status(attack: &Attack) -> AttackStatus {
     let state = match attack.outcome() {
+        _ if attack.silent_node.is_some() => None,
         _ if attack.is_over => Some(AttackState::Over),
         Some(Outcome::Stopped) => Some(AttackState::Stopped),
         Some(Outcome::PartlyStopped) => Some(AttackState::PartlyStopped),
@@ -86,7 +87,7 @@ pub fn attack_status(attack: &Attack) -> AttackStatus {
         ports: joined(port_names(&attack.vectors)),
         arriving: throughput.map(|throughput| traffic_rate(throughput.arriving)),
         passing: throughput.map(|throughput| traffic_rate(throughput.passing)),
-        advice: attack.advice.clone(),
+        advice: attack.silence_text().or_else(|| attack.advice.clone()),
         summary: Some(attack.summary()),
     }
 }

@@ -43,6 +43,9 @@ pub struct Attack {
     /// What a user can do about the part that passes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
+    /// A node that stopped reporting when the flood seemed to end. The flood may continue there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_node: Option<String>,
     /// The outcome that the webhooks got last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notified: Option<Outcome>,
@@ -104,10 +107,17 @@ impl Attack {
         self.vectors.truncate(MAX_VECTORS);
     }
 
+    pub fn silence_text(&self) -> Option<String> {
+        Some(format!("node {} has stopped reporting, so the flood may continue", self.silent_node.as_ref()?))
+    }
+
     /// Returns the whole description as a sentence.
     pub fn summary(&self) -> String {
         let flood = format!("{} to {}", vectors_text(&self.vectors), target_text(self.target, &self.service));
         let advice = self.advice.as_ref().map_or_default(|advice| format!("; {advice}"));
+        if let Some(silence) = self.silence_text() {
+            return format!("Unknown: {flood} (peak {}); {silence}", self.peak);
+        }
         match self.measurement {
             _ if self.is_over => format!("Over: {flood} (peak {})", self.peak),
             None => format!("Detected {flood} (peak {}){advice}", self.peak),

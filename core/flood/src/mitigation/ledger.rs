@@ -55,6 +55,8 @@ pub struct Ledger {
     enforced_since: BTreeMap<String, i64>,
     /// When the webhooks last got an attack's outcome, by its id.
     notified_at: BTreeMap<String, i64>,
+    /// The time of the last report of each disconnected node.
+    silent_nodes: BTreeMap<String, i64>,
     /// The time of the last [`Ledger::advance`].
     now: i64,
     changes: Changes,

@@ -1,7 +1,7 @@
 //! Describes a mitigation for users.
 
 use crate::detect::Witness;
-use crate::mitigation::attack::{Outcome, ports_text, target_text, vectors_text};
+use crate::mitigation::attack::{Attack, Outcome, ports_text, target_text, vectors_text};
 use crate::mitigation::record::{Filtered, Mitigation, MitigationPhase, Route};
 
 const ONLY_SWITCHES: &str =
@@ -98,9 +98,32 @@ impl Mitigation {
                 format!("Ended: {flood}; {reason}; {dropped} packets were dropped")
             }
             MitigationPhase::Rejected | MitigationPhase::Expired => {
-                format!("Ended: {flood}; {dropped} packets were dropped")
+                let silence = self.certain_attack().and_then(Attack::silence_text);
+                let silence = silence.map_or_default(|silence| format!("; {silence}"));
+                // The count of a filtered flood comes from samples.
+                let about = if self.kind.filtered().is_some() { "about " } else { "" };
+                format!("Ended: {flood}; {about}{dropped} packets were dropped{silence}")
             }
         }
+    }
+
+    /// Describes traffic that may be clients, with what a user can do. Returns `None` for an attack, and once the record has ended.
+    pub fn overload_summary(&self) -> Option<String> {
+        if !self.is_active() || !(self.is_in_doubt() || self.is_overload()) {
+            return None;
+        }
+        let advice = match self.phase {
+            MitigationPhase::Doubtful if !self.is_limit() => format!(
+                "; to write a filter from its packets, run: kubectl sluice mitigations export {} -w flood.pcapng",
+                self.name
+            ),
+            MitigationPhase::Enforced if self.is_doubtful => {
+                format!("; if these are your clients, run: kubectl sluice mitigations reject {}", self.name)
+            }
+            MitigationPhase::Enforced => "; if these are your clients, raise the capacity".to_owned(),
+            _ => String::new(),
+        };
+        Some(self.summary() + &advice)
     }
 
     /// Describes its limit.

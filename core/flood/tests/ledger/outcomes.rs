@@ -189,3 +189,33 @@ fn a_sample_of_the_trickle_stands_for_one_passed_packet() {
     packets.sort();
     assert_eq!(packets, [(None, 1), (Some(Dropper::Mitigation), 499)]);
 }
+
+#[test]
+fn an_attack_is_not_over_because_its_node_has_stopped_reporting() {
+    for is_silent in [false, true] {
+        let mut leader = Leader::new();
+        leader.run(5, &[dropped(Dropper::Filter("firewall/_default".into()), 100_000.0)]);
+        if is_silent {
+            leader.ledger.set_silent_nodes([("edge-1".to_owned(), leader.now)].into());
+        }
+        leader.run(10, &[]);
+        let attack = leader.attack();
+        assert_eq!((attack.is_over, attack.outcome()), (!is_silent, None));
+        assert_eq!(attack.summary().contains("node edge-1 has stopped reporting"), is_silent);
+    }
+}
+
+#[test]
+fn an_approval_does_not_announce_that_the_flood_passes() {
+    let mut leader = Leader { protection: protection(json!({"mode": "Approve"})), ..Leader::new() };
+    leader.start_mitigation();
+    leader.run(10, &[passing(NTP, 100_000.0)]);
+    let name = leader.ledger.records()[0].name.clone();
+    leader.ledger.decide(&name, true).unwrap();
+    leader.ledger.advance(&[&leader.protection], leader.now);
+    leader.run(6, &[dropped(Dropper::Mitigation, 100_000.0)]);
+
+    let announced = leader.ledger.take_changes().outcomes;
+    let outcomes = announced.iter().map(|record| record.certain_attack().unwrap().outcome());
+    assert_eq!(Vec::from_iter(outcomes), [Some(Outcome::Stopped)]);
+}

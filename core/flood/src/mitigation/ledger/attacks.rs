@@ -54,6 +54,18 @@ impl Ledger {
         }
     }
 
+    /// Takes the time of the last report of each disconnected node.
+    pub fn set_silent_nodes(&mut self, last_reports: BTreeMap<String, i64>) {
+        self.silent_nodes = last_reports;
+    }
+
+    /// Returns a node whose reports ended together with the attack's samples.
+    fn silenced_witness(&self, attack: &Attack) -> Option<String> {
+        let mut nodes = self.silent_nodes.iter();
+        let (node, _) = nodes.find(|(_, last_report)| (*last_report - attack.last_seen).abs() <= PAUSE_MS)?;
+        Some(node.clone())
+    }
+
     /// Gives each record the figures of its whole attack.
     pub(super) fn group_attacks(&mut self, now: i64) {
         let is_reading_due = self.peaks.read_at / READING_MS != now / READING_MS;
@@ -83,12 +95,16 @@ impl Ledger {
                 self.measure_attack(&mut attack, &members, now);
                 total_peak.raise(attack.measurement.map_or_default(|current| current.throughput.arriving));
             }
-            attack.is_over = now - attack.last_seen > PAUSE_MS || !records().any(Mitigation::is_active);
-            if attack.is_over {
+            attack.silent_node = self.silenced_witness(&attack);
+            let has_paused = now - attack.last_seen > PAUSE_MS && attack.silent_node.is_none();
+            attack.is_over = has_paused || !records().any(Mitigation::is_active);
+            if attack.is_over || attack.silent_node.is_some() {
                 attack.measurement = None;
                 attack.advice = None;
             } else {
                 attack.advice = self.advice(&attack, &members);
+            }
+            if !attack.is_over {
                 self.peaks.of_attacks.insert(attack.id.clone(), total_peak);
             }
             self.store_attack(attack, &members, now);
@@ -165,6 +181,7 @@ impl Ledger {
         let must_commit = old.is_over
             || attack.is_over
             || old.id != attack.id
+            || old.silent_node != attack.silent_node
             || old.outcome() != attack.outcome()
             || old.notified != attack.notified;
         let record =

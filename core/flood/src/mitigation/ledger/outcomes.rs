@@ -73,7 +73,7 @@ impl Ledger {
     /// Measures the attack whose records are at these positions. It keeps its last measurement while a new rule settles.
     pub(super) fn measure_attack(&self, attack: &mut Attack, members: &[usize], now: i64) {
         let active = || self.active_among(members);
-        let since = self.settled_at(members).max(now - WINDOW_MS);
+        let since = self.settled_at(members, now).max(now - WINDOW_MS);
         // Two protections may see the same packets.
         let measurements = active().filter_map(|record| {
             let traffic = self.traffic.get(&record.protection_uid)?;
@@ -108,7 +108,7 @@ impl Ledger {
     /// Whether the webhooks should now get the attack's outcome.
     pub(super) fn is_notification_due(&mut self, attack: &Attack, members: &[usize], now: i64) -> bool {
         let Some(outcome) = attack.outcome() else { return false };
-        let is_settled = now >= self.settled_at(members) + WINDOW_MS;
+        let is_settled = now >= self.settled_at(members, now) + WINDOW_MS;
         // Without an enforced rule, the first message has already said that the flood passes.
         let is_expected = outcome == Outcome::Passing
             && attack.notified.is_none()
@@ -126,9 +126,13 @@ impl Ledger {
     }
 
     /// Returns the time from which the samples show the effect of the newest rule.
-    fn settled_at(&self, members: &[usize]) -> i64 {
-        let changed_at =
-            |record: &Mitigation| self.enforced_since.get(&record.name).copied().unwrap_or(record.started);
+    fn settled_at(&self, members: &[usize], now: i64) -> i64 {
+        let changed_at = |record: &Mitigation| match self.enforced_since.get(&record.name) {
+            Some(since) => *since,
+            // It has become enforced since the last measurement.
+            None if record.is_enforced() => now,
+            None => record.started,
+        };
         self.active_among(members).map(changed_at).max().unwrap_or_default() + SETTLING_MS
     }
 
