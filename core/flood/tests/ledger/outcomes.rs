@@ -219,3 +219,17 @@ fn an_approval_does_not_announce_that_the_flood_passes() {
     let outcomes = announced.iter().map(|record| record.certain_attack().unwrap().outcome());
     assert_eq!(Vec::from_iter(outcomes), [Some(Outcome::Stopped)]);
 }
+
+#[test]
+fn an_attack_is_not_over_because_the_leader_was_busy() {
+    let mut leader = Leader::new();
+    leader.start_mitigation();
+    leader.run(6, &[passing(NTP, 100_000.0)]);
+    for delay_ms in [100, 5_000] {
+        leader.now += delay_ms;
+        leader.ledger.advance(&[&leader.protection], leader.now);
+        assert!(!leader.attack().is_over, "after {delay_ms} ms");
+    }
+    leader.run(5, &[]);
+    assert!(leader.attack().is_over);
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Ledger;
+use super::outcomes::Sighting;
 use crate::detect::{Peak, Rate};
 use crate::mitigation::attack::Attack;
 use crate::mitigation::record::{Mitigation, MitigationPhase};
@@ -91,12 +92,15 @@ impl Ledger {
             attack.service = records().find_map(|record| record.service.clone());
 
             let is_certain = records().any(|record| record.is_active() && record.certain_attack().is_some());
+            let mut sighting = Sighting::NoSamples;
             if is_reading_due && is_certain {
-                self.measure_attack(&mut attack, &members, now);
+                sighting = self.measure_attack(&mut attack, &members, now);
                 total_peak.raise(attack.measurement.map_or_default(|current| current.throughput.arriving));
             }
             attack.silent_node = self.silenced_witness(&attack);
-            let has_paused = now - attack.last_seen > PAUSE_MS && attack.silent_node.is_none();
+            // A busy leader may have no samples for some time, which says nothing about a flood that it has measured.
+            let may_be_calm = sighting == Sighting::Calm || attack.measurement.is_none() || !is_certain;
+            let has_paused = may_be_calm && now - attack.last_seen > PAUSE_MS && attack.silent_node.is_none();
             attack.is_over = has_paused || !records().any(Mitigation::is_active);
             if attack.is_over || attack.silent_node.is_some() {
                 attack.measurement = None;

@@ -18,6 +18,14 @@ const TIME_TOLERANCE_MS: i64 = 2_000;
 /// The webhooks get an attack's outcome at most this often.
 const NOTIFICATION_INTERVAL_MS: i64 = 30_000;
 
+/// What the latest samples show at an attack's target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sighting {
+    Flood,
+    Calm,
+    NoSamples,
+}
+
 impl Ledger {
     /// Takes the unwanted traffic that the protection's nodes have sampled since the last call.
     pub fn measure(&mut self, protection: &Protection, tally: Tally, balancers: &[Arc<Balancer>], now: i64) {
@@ -71,7 +79,7 @@ impl Ledger {
     }
 
     /// Measures the attack whose records are at these positions. It keeps its last measurement while a new rule settles.
-    pub(super) fn measure_attack(&self, attack: &mut Attack, members: &[usize], now: i64) {
+    pub(super) fn measure_attack(&self, attack: &mut Attack, members: &[usize], now: i64) -> Sighting {
         let active = || self.active_among(members);
         let since = self.settled_at(members, now).max(now - WINDOW_MS);
         // Two protections may see the same packets.
@@ -81,14 +89,15 @@ impl Ledger {
         });
         let arriving = |throughput: &Throughput| throughput.arriving.packets_per_second;
         let highest = measurements.max_by(|(a, _), (b, _)| arriving(a).total_cmp(&arriving(b)));
-        if let Some((throughput, threshold)) = highest
-            && is_flood(&throughput, threshold)
-        {
-            let outcome = Outcome::of(throughput, threshold, attack.outcome());
-            attack.measurement = Some(Measurement { throughput, outcome });
-            // The flood may go past all rules, where their counts miss it.
-            attack.last_seen = attack.last_seen.max(since);
+        let Some((throughput, threshold)) = highest else { return Sighting::NoSamples };
+        if !is_flood(&throughput, threshold) {
+            return Sighting::Calm;
         }
+        let outcome = Outcome::of(throughput, threshold, attack.outcome());
+        attack.measurement = Some(Measurement { throughput, outcome });
+        // The flood may go past all rules, where their counts miss it.
+        attack.last_seen = attack.last_seen.max(since);
+        Sighting::Flood
     }
 
     /// Returns the most urgent thing that a user can do about the attack.
