@@ -188,45 +188,48 @@ fn run(site: &Site, messages: &Receiver<Value>, scenario: &Scenario, random: &mu
 }
 
 mod slow {
-    use super::*;
+    /// The sender needs a core of its own to keep a steady rate.
+    mod alone {
+        use super::super::*;
 
-    #[test]
-    fn every_view_agrees_with_what_was_sent_and_what_arrived() {
-        let files = [
-            ("protection.yaml", &*protection(&["holdDown: 3s"])),
-            ("fleet.yaml", FLEET),
-            ("policies.yaml", POLICIES),
-        ];
-        let Some((site, _directory)) = site("pv", 2, &files) else { return };
-        let messages = webhook(&site.fleet.hub);
-        let random = &mut StdRng::seed_from_u64(SEED);
-        let stopped = |floods, kinds, ports| Scenario {
-            floods,
-            target: SERVER,
-            kinds,
-            ports,
-            service: None,
-            state: AttackState::Stopped,
-        };
+        #[test]
+        fn every_view_agrees_with_what_was_sent_and_what_arrived() {
+            let files = [
+                ("protection.yaml", &*protection(&["holdDown: 3s"])),
+                ("fleet.yaml", FLEET),
+                ("policies.yaml", POLICIES),
+            ];
+            let Some((site, _directory)) = site("pv", 2, &files) else { return };
+            let messages = webhook(&site.fleet.hub);
+            let random = &mut StdRng::seed_from_u64(SEED);
+            let stopped = |floods, kinds, ports| Scenario {
+                floods,
+                target: SERVER,
+                kinds,
+                ports,
+                service: None,
+                state: AttackState::Stopped,
+            };
 
-        let at_closed_port = Scenario {
-            target: VIP,
-            service: Some("XdpLoadBalancer shop/web"),
-            ..stopped(&[Flood::RandomUdp], "udp-flood", Some("UDP 9000"))
-        };
-        for scenario in [
-            stopped(&[Flood::Syn], "syn-flood", Some("TCP 80")),
-            stopped(&[Flood::Syn, Flood::Ntp], "ntp-amplification,syn-flood", Some("TCP 80")),
-            stopped(&[Flood::RandomSubdomains], "dns-query-flood", Some("UDP 53")),
-            stopped(&[Flood::Gre], "ip-protocol-47-flood", None),
-            at_closed_port,
-        ] {
-            run(&site, &messages, &scenario, random);
+            let at_closed_port = Scenario {
+                target: VIP,
+                service: Some("XdpLoadBalancer shop/web"),
+                ..stopped(&[Flood::RandomUdp], "udp-flood", Some("UDP 9000"))
+            };
+            for scenario in [
+                stopped(&[Flood::Syn], "syn-flood", Some("TCP 80")),
+                stopped(&[Flood::Syn, Flood::Ntp], "ntp-amplification,syn-flood", Some("TCP 80")),
+                stopped(&[Flood::RandomSubdomains], "dns-query-flood", Some("UDP 53")),
+                stopped(&[Flood::Gre], "ip-protocol-47-flood", None),
+                at_closed_port,
+            ] {
+                run(&site, &messages, &scenario, random);
+            }
+
+            cli(&site, "mitigations pause").unwrap();
+            let passing =
+                Scenario { state: AttackState::Passing, ..stopped(&[Flood::Ntp], "ntp-amplification", None) };
+            run(&site, &messages, &passing, random);
         }
-
-        cli(&site, "mitigations pause").unwrap();
-        let passing =
-            Scenario { state: AttackState::Passing, ..stopped(&[Flood::Ntp], "ntp-amplification", None) };
-        run(&site, &messages, &passing, random);
     }
 }
