@@ -208,7 +208,7 @@ pub struct AttackStatus {
     /// The part of that rate that nothing has dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub passing: Option<TrafficRate>,
-    /// What you can do about the part that passes.
+    /// Advice on the part of the flood that passes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 8192))]
     pub advice: Option<String>,

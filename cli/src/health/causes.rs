@@ -159,7 +159,7 @@ impl Causes {
         let unserved = policy.failing.iter().filter(|node| !is_rejection(node));
         let unserved = Vec::from_iter(unserved.map(|failing| Subject::node(&failing.node)));
         for cause in self.list.iter_mut().filter(|cause| cause.severity == Severity::Error) {
-            if is_node_fault(cause.reason) && unserved.iter().any(|node| cause.subjects.contains(node)) {
+            if cause.reason.is_node_fault() && unserved.iter().any(|node| cause.subjects.contains(node)) {
                 cause.affected.insert(subject.clone());
             }
             is_explained |= cause.affected.contains(&subject);
@@ -185,13 +185,8 @@ fn severity(problem: &HealthProblem) -> Severity {
     }
 }
 
-/// Whether the reason says that the node gets no plans at all. The node then has a problem of its own.
-fn is_node_fault(why: Reason) -> bool {
-    [Reason::Unreachable, Reason::NoAgent, Reason::EpochAhead, Reason::AgentOutdated].contains(&why)
-}
-
 fn is_rejection(failing: &FailingNode) -> bool {
-    !is_node_fault(Reason::named(&failing.reason))
+    !Reason::named(&failing.reason).is_node_fault()
 }
 
 /// Whether it is a remark on a filter's rules. Those can stay for months, so they follow the warnings about faults.

@@ -20,7 +20,7 @@ pub enum Reason {
     AllowListIncomplete,
     /// The filter drops traffic between the nodes and pods of a Kubernetes cluster.
     ClusterTrafficDropped,
-    /// An address set of the rule was deleted; its last contents stay in force.
+    /// An address set of the rule was deleted; its last contents stay active.
     SetGone,
     /// A dropping rule has `dns` and no port, so it reads every UDP payload.
     DnsWithoutPort,
@@ -234,6 +234,11 @@ impl Reason {
     /// Reads the name in a peer's message or in an object's condition.
     pub fn named(name: &str) -> Reason {
         name.parse().unwrap_or(Reason::Unknown)
+    }
+
+    /// Whether it says that a node gets no plans at all. The node then has a problem of its own.
+    pub fn is_node_fault(self) -> bool {
+        matches!(self, Reason::Unreachable | Reason::NoAgent | Reason::EpochAhead | Reason::AgentOutdated)
     }
 
     pub fn name(self) -> &'static str {

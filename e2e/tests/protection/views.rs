@@ -51,7 +51,7 @@ struct Scenario {
     state: AttackState,
 }
 
-/// What one view says about the attack.
+/// One view's description of the attack.
 #[derive(Debug)]
 struct Description {
     view: &'static str,
@@ -177,12 +177,16 @@ fn run(site: &Site, messages: &Receiver<Value>, scenario: &Scenario, random: &mu
     assert_eq!(site.clients.since(start).failures, Vec::<String>::new());
 
     drop(floods);
-    let is_over = || Ok((!cli(site, "status")?.contains("attack: ")).then_some(()));
-    eventually(8 * SECOND, is_over).expect("the attack is over soon after its last packet");
+    let calm_status = || Ok(Some(cli(site, "status")?).filter(|status| !status.contains("attack: ")));
+    eventually(8 * SECOND, calm_status).expect("the attack is over soon after its last packet");
     assert_eq!(json(site, "top --interval 1s -o json")["attacks"][0]["state"], "Over");
-    let have_ended =
-        || Ok(site.mitigations()?.iter().all(|(_, status)| status.ended_at.is_some()).then_some(()));
-    eventually(PATIENCE, have_ended).unwrap();
+    // `wait_until_all_ended` also waits for the earlier plans, which a pause replaces.
+    let ended_mitigations = || {
+        let mitigations = site.mitigations()?;
+        let have_ended = mitigations.iter().all(|(_, status)| status.ended_at.is_some());
+        Ok(have_ended.then_some(mitigations))
+    };
+    eventually(PATIENCE, ended_mitigations).unwrap();
     // A flood that begins within three seconds belongs to the same attack.
     std::thread::sleep(5 * SECOND);
 }

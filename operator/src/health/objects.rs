@@ -86,9 +86,8 @@ fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Opti
 fn rejection(problem: Problem, counts: &NodeCounts) -> (State, Problem) {
     let mut reasons = counts.failing.iter().map(|failing| failing.problem.reason);
     let is_unserved = |why: Reason| why == Reason::EpochAhead || why == Reason::AgentOutdated;
-    let is_node_problem =
-        |why: Reason| is_unserved(why) || why == Reason::Unreachable || why == Reason::NoAgent;
-    match reasons.clone().find(|why| !is_node_problem(*why)) {
+
+    match reasons.clone().find(|why| !why.is_node_fault()) {
         Some(reason) => (State::Rejected, Problem { reason, ..problem }),
         None if reasons.any(is_unserved) => (State::Secondary, problem),
         None => (State::Rejected, problem),

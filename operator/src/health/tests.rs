@@ -21,7 +21,7 @@ fn fleet(input: StatusInput, counts: NodeCounts) -> FleetStatus {
 }
 
 fn summary(problems: &[FleetProblem]) -> String {
-    Vec::from_iter(problems.iter().map(|one| format!("{} {}", one.state, one.reason))).join(", ")
+    Vec::from_iter(problems.iter().map(|problem| format!("{} {}", problem.state, problem.reason))).join(", ")
 }
 
 #[test]

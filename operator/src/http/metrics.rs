@@ -270,7 +270,8 @@ mod tests {
     #[test]
     fn the_holding_gauge_is_set_only_during_the_configured_hold() {
         let rolling = |until| {
-            let (phase, message) = (Phase::Holding { since: Monotonic(0) }, String::new());
+            let phase = Phase::Holding { since: Monotonic(0) };
+            let message = String::new();
             let summary =
                 RolloutSummary { phase, wave: (1, 2), updated: (1, 10), message, until, is_blocked: false };
             let max_unreachable = Share::Percent(1);

@@ -251,7 +251,7 @@ async fn the_mitigations_of_release_0_4_0_open_whole() {
     assert!(
         mitigations
             .iter()
-            .any(|one| one.kind.sole_witness().and_then(|witness| witness.node()) == Some("edge-1"))
+            .any(|record| record.kind.sole_witness().and_then(|witness| witness.node()) == Some("edge-1"))
     );
     assert!(mitigations.iter().flat_map(|one| &one.patterns).any(|pattern| !pattern.spared().is_empty()));
 }

@@ -90,7 +90,7 @@ spec:
                 nullable: true
                 properties:
                   advice:
-                    description: What you can do about the part that passes.
+                    description: Advice on the part of the flood that passes.
                     maxLength: 8192
                     nullable: true
                     type: string

@@ -22,7 +22,7 @@ pub struct PacketGroup {
     pub dropper: Option<Dropper>,
 }
 
-/// What has dropped a packet.
+/// The rule or component that has dropped a packet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dropper {
     /// A node's own defence, or a mined rule.

@@ -40,7 +40,7 @@ pub struct Attack {
     /// `None` in its first seconds, and once it is over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measurement: Option<Measurement>,
-    /// What a user can do about the part that passes.
+    /// Advice on the part of the flood that passes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
     /// A node that stopped reporting when the flood seemed to end. The flood may continue there.

@@ -17,7 +17,7 @@ fn pause_lasts_until_resumed_and_gates_still_apply() {
     assert_eq!((fleet.phase(), fleet.updated()), (Phase::Paused, 2));
     fleet.order = Some(RolloutCommand::Resume);
     fleet.step(101_000);
-    assert_eq!(fleet.phase(), Phase::Holding { since: Monotonic(101_000) }, "the hold begins anew");
+    assert_eq!(fleet.phase(), Phase::Holding { since: Monotonic(101_000) }, "the hold restarts");
     fleet.order = Some(RolloutCommand::Pause);
     fleet.step(102_000);
     assert_eq!(fleet.phase(), Phase::Paused, "as often as somebody likes");

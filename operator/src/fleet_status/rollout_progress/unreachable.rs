@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_cleared_version_is_not_blamed_later() {
-        let (a, b) = (("a", newest(Monotonic(9_000), None)), ("b", newest(Monotonic(20_000), None)));
+        let a = ("a", newest(Monotonic(9_000), None));
+        let b = ("b", newest(Monotonic(20_000), None));
         let mut registry = heard(&[("a", 10_000)]);
         let both = due(&[a, b]);
         let seen = both.observations(&registry, Monotonic(31_000));

@@ -69,7 +69,10 @@ async fn the_sets_feeds_and_timetable_open_whole() {
 async fn the_mitigations_open_whole() {
     let mitigations = whole_mitigations(&released_store("0.5.0").await);
     let limit_at = |target: &str| {
-        mitigations.iter().find(|one| one.target.addr().to_string() == target && one.is_limit()).unwrap()
+        mitigations
+            .iter()
+            .find(|record| record.target.addr().to_string() == target && record.is_limit())
+            .unwrap()
     };
     let [doubt, approved, stated] = ["198.19.9.1", "198.19.10.1", "198.19.11.1"].map(limit_at);
     assert_eq!((doubt.phase, doubt.is_doubtful), (MitigationPhase::Doubtful, true));

@@ -409,6 +409,6 @@ mod tests {
         assert_eq!(hear(&mut registry, 8, 100, Monotonic(20_000)), 1);
         assert_eq!(hear(&mut registry, 8, 5_100, Monotonic(25_000)), 1, "said again on another stream");
         assert_eq!(hear(&mut registry, 11, 0, Monotonic(30_000)), 4);
-        assert_eq!(hear(&mut registry, 1, 0, Monotonic(40_000)), 5, "the agent was started anew");
+        assert_eq!(hear(&mut registry, 1, 0, Monotonic(40_000)), 5, "the agent has restarted");
     }
 }

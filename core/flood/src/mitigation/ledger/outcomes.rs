@@ -18,7 +18,7 @@ const TIME_TOLERANCE_MS: i64 = 2_000;
 /// The webhooks get an attack's outcome at most this often.
 const NOTIFICATION_INTERVAL_MS: i64 = 30_000;
 
-/// What the latest samples show at an attack's target.
+/// The result of the latest measurement at an attack's target.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sighting {
     Flood,

@@ -76,7 +76,7 @@ impl Route {
     }
 }
 
-/// What drops a flood that needs no mitigation.
+/// The rule or port that drops a flood without a mitigation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Filtered {
     /// A user's rule, as `POLICY/RULE`.
